@@ -98,6 +98,8 @@ export const DescribeHealth = api("DescribeHealth", {
       bytesPerSecond: int64,
       retransmittedRatio: float64,
       slowMs: int64,
+      /** The peer is offline or misses pings. A connection can stay open long after that. */
+      isUnreachable: bool,
     }).tag(6),
   },
 });

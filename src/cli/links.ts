@@ -1,7 +1,12 @@
 // `pyralog cluster links`: what TCP has measured between the nodes. Each node reports its own
 // connections as part of its health.
 
-import { formatLinkRate, formatRetransmitted, formatRoundTrip } from "../text/link_summary.ts";
+import {
+  formatLinkRate,
+  formatRetransmitted,
+  formatRoundTrip,
+  linkStateOf,
+} from "../text/link_summary.ts";
 import { nodeList } from "../text/plural.ts";
 import type { ClusterHealth } from "../admin/admin.ts";
 import { callApi, checkNodeId, type ClusterTarget, findHttpAddress } from "./cluster.ts";
@@ -12,6 +17,10 @@ interface NodeLinks {
   readonly node: number;
   /** The API of an older node leaves it out. */
   readonly links?: ClusterHealth["nodes"][number]["links"];
+}
+
+function formatState(state: ReturnType<typeof linkStateOf>): string {
+  return state === "connected" ? state : colorize(state === "slow" ? "yellow" : "red", state);
 }
 
 export async function links(target: ClusterTarget, format: Format, node?: string): Promise<void> {
@@ -38,7 +47,7 @@ export async function links(target: ClusterTarget, format: Format, node?: string
     { header: "ROUND TRIP", value: ({ roundTripMs }) => formatRoundTrip(roundTripMs) },
     { header: "RATE", value: ({ bytesPerSecond }) => formatLinkRate(bytesPerSecond) },
     { header: "RETRANSMITTED", value: (row) => formatRetransmitted(row.retransmittedRatio) },
-    { header: "STATE", value: ({ isSlow }) => (isSlow ? colorize("yellow", "slow") : "connected") },
+    { header: "STATE", value: (row) => formatState(linkStateOf(row)) },
   ]);
   const silent = nodes.filter(
     (each) => each.links.length === 0 && (only ?? each.node) === each.node,

@@ -16,3 +16,9 @@ export function formatLinkRate(bytesPerSecond: number): string {
 export function formatRetransmitted(ratio: number): string {
   return `${(100 * ratio).toFixed(1)}%`;
 }
+
+/** The figures of an unreachable peer are those of the time when it last responded. */
+export function linkStateOf(link: { readonly isUnreachable: boolean; readonly isSlow: boolean }) {
+  if (link.isUnreachable) return "unreachable";
+  return link.isSlow ? "slow" : "connected";
+}

@@ -1,7 +1,12 @@
 // One node: what it is doing, and its broker configs.
 
 import { useMemo } from "preact/hooks";
-import { formatLinkRate, formatRetransmitted, formatRoundTrip } from "../../text/link_summary.ts";
+import {
+  formatLinkRate,
+  formatRetransmitted,
+  formatRoundTrip,
+  linkStateOf,
+} from "../../text/link_summary.ts";
 import { useApi, useList } from "../api/queries.ts";
 import { request } from "../api/request.ts";
 import { ConfigTable, type Scope } from "../topics/config_tab.tsx";
@@ -161,10 +166,11 @@ function Links({ links }: { readonly links: NonNullable<NodeHealth>["links"] }) 
           {
             title: "Peer",
             sortBy: (row) => row.peer,
-            cell: ({ peer, isSlow }) => (
+            cell: (link) => (
               <>
-                <a href={href("nodes", peer)}>Node {peer}</a>{" "}
-                {isSlow && <Badge tone="warn">slow</Badge>}
+                <a href={href("nodes", link.peer)}>Node {link.peer}</a>{" "}
+                {linkStateOf(link) === "slow" && <Badge tone="warn">slow</Badge>}
+                {link.isUnreachable && <Badge tone="bad">unreachable</Badge>}
               </>
             ),
           },

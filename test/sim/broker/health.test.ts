@@ -1,9 +1,11 @@
 // The ISR, health reasons, readiness and the restart check while replicas fail and catch up.
 
 import { expect, spyOn, test } from "bun:test";
+import type { DescribeHealthResponse } from "../../../proto/kafka/1002_describe_health.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { nodeId, offset, partitionIndex, type Slot } from "../../../src/base/ids.ts";
 import { totalMetadataWeightOf } from "../../../src/core/metadata/metadata.ts";
+import { linkStateOf } from "../../../src/text/link_summary.ts";
 import { planForMetadata } from "../../harness/metadata_limit.ts";
 import type { ScriptedOptions } from "../scripted.ts";
 import { batchOf, fetchPartition, listOffset, produceBatch } from "./data_requests.ts";
@@ -363,4 +365,26 @@ test("health: metadata at 85% of its limit is reported", () => {
     return Array.from(health.reasons(), ({ code }) => code);
   };
   expect([codesAt(0.84), codesAt(0.86)]).toEqual([[], ["pool-full"]]);
+});
+
+test("health: the link to a silent or offline peer is unreachable, although its connection is open", () => {
+  const { cluster, stop } = start();
+  const node = cluster.node(1);
+  const { health, peerProbes } = node.node.broker;
+  Reflect.deleteProperty(peerProbes, "tick");
+  const figures = { roundTripMs: 1, bytesPerSecond: 0, retransmittedRatio: 0, slowMs: 0 };
+  const totals = { sentBytes: 0, sentSegments: 0, retransmittedSegments: 0 };
+  health.links = [2, 3].map((peer) => ({ peer, ...figures, ...totals }));
+  const statesAfter = (ms: number) => {
+    cluster.tick(ms, 100);
+    return node
+      .request<DescribeHealthResponse>("DescribeHealth", 0, { includeCluster: false })
+      ?.links.map((link) => linkStateOf({ ...link, isSlow: false }));
+  };
+  expect(statesAfter(3000)).toEqual(["connected", "connected"]);
+  cluster.partition(1, 2);
+  expect(statesAfter(3500)).toEqual(["unreachable", "connected"]);
+  cluster.heal();
+  stop(3);
+  expect(statesAfter(1000)).toEqual(["connected", "unreachable"]);
 });

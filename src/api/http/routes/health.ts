@@ -118,6 +118,9 @@ const healthSchema = model("ClusterHealth", {
           isSlow: Type.Boolean({
             description: "For 3 s, the link has been full or its round trip above 150 ms.",
           }),
+          isUnreachable: Type.Boolean({
+            description: "The peer is offline, or has not responded for 2 s.",
+          }),
         }),
         { description: "The node's replication connections to its peers. Empty except on Linux." },
       ),

@@ -6,6 +6,7 @@ import type {
   DescribeHealthResponse,
 } from "../../../../proto/kafka/1002_describe_health.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { nodeId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   metadataWeightMaxOf,
@@ -24,7 +25,7 @@ function handle(broker: Broker, call: HealthCall): void {
 }
 
 function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): void {
-  const { health, clusterHealth, partitions, settings } = broker;
+  const { health, clusterHealth, partitions, peerProbes, settings } = broker;
   broker.reply(call, {
     errorCode: ErrorCode.NONE,
     nodeId: settings.nodeId,
@@ -35,7 +36,10 @@ function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): 
     cluster: call.request.includeCluster ? clusterHealth.describe() : null,
     openPorts: settings.openPorts ?? "",
     oversizedBatches: health.oversizedBatches(),
-    links: health.links,
+    links: health.links.map((link) => ({
+      ...link,
+      isUnreachable: !peerProbes.isReachable(nodeId(link.peer)),
+    })),
     problems: clusterHealth.problems(scope),
     pools: [
       ...Object.entries(broker.budgets).map(([name, budget]) => ({

@@ -91,6 +91,10 @@ export class PeerProbes implements PartitionFeature {
     return [...new Set(nodes)].sort((a, b) => a - b);
   }
 
+  isReachable(node: NodeId): boolean {
+    return this.#isOnline(node) && !this.unreachable().includes(node);
+  }
+
   /** The pairs of online nodes of which the first cannot reach the second, as of its last pong. */
   missingLinks(): readonly (readonly [NodeId, NodeId])[] {
     return [[this.#env.settings.nodeId, this.unreachable()] as const, ...this.#reports]
