@@ -9,6 +9,7 @@
 import { connect as connectTcp, isIP } from "node:net";
 import type { Socket } from "bun";
 import { formatAddress, unmapAddress } from "../../base/address.ts";
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Delivery } from "../../base/link_progress.ts";
 import {
@@ -44,6 +45,9 @@ type OutboundSocket = Socket<Attempt>;
  */
 const redialsMax = 3;
 
+/** The doublings after which the backoff has reached `peerReconnectMsMax`. */
+const slowDoublings = Math.ceil(Math.log2(peerReconnectMsMax / peerReconnectMsMin));
+
 /** One connection attempt. Socket events from an earlier attempt are ignored. */
 interface Attempt {
   /** Null until TCP and TLS are established. */
@@ -75,7 +79,7 @@ export class OutboundConnection implements FrameSink {
   readonly #probes = new Set<{ destroy(): void }>();
   /** The reconnect timer, the handshake timeout, or the next check of the name. */
   #timer: Timer | null = null;
-  #backoffMs = peerReconnectMsMin;
+  #backoffDoublings = 0;
   /** The IP address that the last TCP connection reached. */
   remoteAddress: string | null = null;
   /** The node that last authenticated at this address. */
@@ -319,7 +323,7 @@ export class OutboundConnection implements FrameSink {
     this.#redialsLeft = 0;
     this.isRejected = false;
     this.#watchName();
-    this.#backoffMs = peerReconnectMsMin;
+    this.#backoffDoublings = 0;
     if (this.#socket !== null) keepAlive(this.#socket);
     this.#loggedErrors.clear();
     if (this.#transport.addOutbound(this, peer.node)) return;
@@ -362,14 +366,14 @@ export class OutboundConnection implements FrameSink {
     if (!isExpected) this.#logOnce("peer-unreachable", remedies.self);
     this.isSelf = true;
     this.lastNode = null;
-    this.#backoffMs = Math.max(this.#backoffMs, peerReconnectMsMax);
+    this.#backoffDoublings = Math.max(this.#backoffDoublings, slowDoublings);
     this.#fail("closed", isExpected ? ownAddressCheckMsMax : peerReconnectMsMax);
   }
 
   #handleRejection(reason: RejectionReason): void {
     if (reason === "self") return this.#handleSelf();
     this.#logOnce("rejected-by-peer", reason, remedies[reason]);
-    this.#backoffMs = peerReconnectMsMax;
+    this.#backoffDoublings = slowDoublings;
     this.#fail("closed");
   }
 
@@ -402,9 +406,15 @@ export class OutboundConnection implements FrameSink {
       this.#redialsLeft -= 1;
       return this.connect();
     }
-    const backoffMs = Math.min(this.#backoffMs, backoffMsMax);
+    const backoffMs = exponentialBackoffMs(
+      peerReconnectMsMin,
+      this.#backoffDoublings,
+      backoffMsMax,
+    );
     this.#setTimer(backoffMs * (0.5 + Math.random()), () => this.connect());
-    this.#backoffMs = 2 * backoffMs;
+    // Only attempts that lead to this node itself go beyond `peerReconnectMsMax`.
+    this.#backoffDoublings =
+      backoffMs === peerReconnectMsMax ? slowDoublings : this.#backoffDoublings + 1;
   }
 
   /** Closes the connection and connects again. */
