@@ -16,6 +16,7 @@ import { apis } from "../../wire/apis.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { BatchFilter, defaultIsolation } from "../../wire/markers.ts";
 import { activeNow } from "../network/clock.ts";
+import { nextConsumerLimit } from "../network/fetch_size.ts";
 import type { ConsumerOptions, StartAt } from "./consumer_options.ts";
 import { Copysets } from "./copysets.ts";
 import { isRetriable, isTransient, isUnknownTopic, KafkaError } from "../errors.ts";
@@ -72,6 +73,8 @@ export class Fetcher {
   /** The topics that are being looked up, and the connections that have a request. */
   readonly #refreshing = new Set<string>();
   readonly #busy = new Set<string>();
+  /** The bytes per fetch that the link to each node allows. */
+  readonly #linkLimits = new Map<number, number>();
   #bufferedBytes = 0;
   #hasFullPartition = false;
   #hasNewPartitions = false;
@@ -310,13 +313,15 @@ export class Fetcher {
       id: each[0]?.topicId ?? noTopicId,
       partitions: each,
     }));
-    const limits = { maxBytes: fetchBytes, partitionMaxBytes: partitionBytes };
+    const linkLimit = this.#linkLimits.get(node) ?? Infinity;
+    const limits = { maxBytes: Math.min(fetchBytes, linkLimit), partitionMaxBytes: partitionBytes };
     const response = await connection.request(
       apis.Fetch,
       version,
       buildFetchRequest(topics, { ...limits, maxWaitMs, isolation }),
       maxWaitMs + connection.timeoutMs,
     );
+    this.#linkLimits.set(node, nextConsumerLimit(linkLimit, connection.lastFetch));
     if (response.errorCode !== ErrorCode.NONE) throw new KafkaError(response.errorCode, "fetch");
     for (const { topic, topicId, partitions: results } of response.responses) {
       const requested = byTopic.get(usesIds ? topicId : topic) ?? [];

@@ -197,6 +197,11 @@ export class Connection implements Endpoint {
     return this.#usable.promise;
   }
 
+  /** Settles like `open`. */
+  get established(): Promise<void> {
+    return this.#established.promise;
+  }
+
   /** When the client began to wait for the node, in monotonic ms. Infinite if it is not waiting. */
   get waitingSince(): number {
     const isBlocked = this.#abortConnect !== null || this.#hasUnwritten;

@@ -18,3 +18,15 @@ export function nextFetchBytes(last: Transfer, targetMs = 1000): number {
   // A broker sends the first batch whatever its size (KIP-74).
   return Math.ceil((last.bytes * targetMs) / last.ms);
 }
+
+/** A consumer holds no locks, and a pause of its own thread must not look like a slow link. */
+const consumerTargetMs = 5000;
+
+/**
+ * Returns a consumer's limit after the response `last`. The limit starts as Infinity, and only a response
+ * that was too slow lowers it, so a fast link keeps the configured size.
+ */
+export function nextConsumerLimit(limit: number, last: Transfer): number {
+  const bytes = nextFetchBytes(last, consumerTargetMs);
+  return last.ms > consumerTargetMs ? bytes : Math.max(limit, bytes);
+}

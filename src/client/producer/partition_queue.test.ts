@@ -54,6 +54,16 @@ function stamped({ bytes }: Batch): readonly [id: number, sequence: number] {
 }
 
 describe("client: a partition's queue", () => {
+  test("client: a failure outlasts its batch, until the next acknowledgment", () => {
+    const queue = filled(2);
+    expect(queue.hasFailed).toBe(false);
+    queue.retry(take(queue), true, 0);
+    expect(queue.expire(1)).toHaveLength(1);
+    expect(queue.hasFailed).toBe(true);
+    queue.complete(take(queue));
+    expect(queue.hasFailed).toBe(false);
+  });
+
   test("client: batches are sent in order, with at most five in flight", () => {
     const queue = filled(8);
     const out = Array.from({ length: batchesInFlightMax }, () => take(queue));

@@ -117,6 +117,8 @@ export class PartitionQueue {
   notBefore = 0;
   /** When the batches were last seen waiting only for a link that was moving, in monotonic ms. */
   movedAt = -Infinity;
+  /** An attempt has failed since the last acknowledgment, even if its batch has expired by now. */
+  hasFailed = false;
 
   constructor(topic: string, partition: number, identity: Identity, usage: BufferUsage) {
     this.#usage = usage;
@@ -148,11 +150,6 @@ export class PartitionQueue {
   /** Last Kafka error code of the oldest batch, or 0. */
   get lastError(): number {
     return (this.#inFlight[0] ?? this.#ready[0])?.lastError ?? 0;
-  }
-
-  /** Whether an attempt to send the oldest batch has failed. */
-  get hasFailed(): boolean {
-    return this.lastError !== 0 || (this.#inFlight[0] ?? this.#ready[0])?.isInDoubt === true;
   }
 
   /** Returns when the open batch's linger time expires, or null if there is no open batch. */
@@ -266,6 +263,7 @@ export class PartitionQueue {
   /** Removes an acknowledged batch. */
   complete(batch: Batch): void {
     this.#isKnownToLeader = true;
+    this.hasFailed = false;
     this.#removeInFlight(batch);
   }
 
@@ -275,6 +273,7 @@ export class PartitionQueue {
    */
   retry(batch: Batch, isInDoubt: boolean, notBefore: number): void {
     this.#draining = true;
+    this.hasFailed = true;
     batch.isInDoubt ||= isInDoubt;
     this.notBefore = Math.max(this.notBefore, notBefore);
     this.#requeue(batch);

@@ -74,7 +74,7 @@ export class ProducerSender {
   #immediate: NodeJS.Immediate | undefined;
   /** The Produce requests in flight, to all leaders. */
   #requestCount = 0;
-  /** The moving average of their duration. Null before the first response. */
+  /** The shortest duration of a write. An average would also grow with the load. Null before the first. */
   #latencyMs: number | null = null;
 
   constructor(network: Network, options: Required<ProducerOptions>) {
@@ -210,7 +210,9 @@ export class ProducerSender {
     leader.opening = true;
     this.network
       .node(id, "produce")
-      .then((connection) => {
+      .then(async (connection) => {
+        // A paused node would read the write after it was sent again, and only sequences make that safe.
+        if (this.options.acks !== "all") await connection.established;
         leader.connection = connection;
         leader.failures = 0;
       })
@@ -233,8 +235,9 @@ export class ProducerSender {
     const sentAt = activeNow();
     this.#request(connection, batches)
       .then((responses) => {
-        const ms = activeNow() - sentAt;
-        this.#latencyMs = 0.75 * (this.#latencyMs ?? ms) + 0.25 * ms;
+        // A rejection does not wait for the followers.
+        if (responses.some(({ errorCode }) => errorCode === ErrorCode.NONE))
+          this.#latencyMs = Math.min(this.#latencyMs ?? Infinity, activeNow() - sentAt);
         // All batches of a request get the same jitter, so that they share a request again.
         const jitter = Math.random();
         for (const [i, [queue, batch]] of batches.entries()) {

@@ -1,9 +1,10 @@
-// When the producer sends a record that must not linger.
+// When the producer sends a record, and in how large a batch.
 
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { setImmediate as endTurn } from "node:timers/promises";
 import { Client } from "../../../src/client/client.ts";
 import { Connection } from "../../../src/client/network/connection.ts";
+import { Network } from "../../../src/client/network/network.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { Server } from "../../harness/servers/server.ts";
 
@@ -48,3 +49,53 @@ test("producer: a busy sender does not send a request in every turn", async () =
   await Promise.all(sends);
   expect(count).toBeWithin(1, 2 + Math.ceil(elapsedMs));
 });
+
+/** Starts `send` while the node is frozen. Returns the Produce requests that have left meanwhile. */
+async function sendWhileFrozen(ms: number, send: () => Promise<unknown>): Promise<number> {
+  requests.mockClear();
+  process.kill(server.pid, "SIGSTOP");
+  const sent = send();
+  await Bun.sleep(ms);
+  const count = produceCount();
+  process.kill(server.pid, "SIGCONT");
+  await sent;
+  return count;
+}
+
+test("producer: a slow write does not make a queue's batches larger", async () => {
+  const queue = client.queue("near", { format: "bytes" });
+  await queue.declare({ partitions: 1 });
+  const send = () => queue.send(Buffer.alloc(1000));
+  for (let i = 0; i < 10; i += 1) await send();
+  await sendWhileFrozen(800, send);
+  await Promise.all(Array.from({ length: 500 }, send));
+  let bytesMax = 0;
+  for await (const { bytes } of client.consumer([{ topic: "near" }], { untilEnd: true }))
+    bytesMax = Math.max(bytesMax, bytes);
+  expect(bytesMax).toBeWithin(30_000, 300_000);
+}, 20_000);
+
+test.each([
+  ["all", 1],
+  ["leader", 0],
+] as const)(
+  "producer: only a write with sequences leaves before a new connection has responded (%s)",
+  async (acks, count) => {
+    await using fresh = new Client({ bootstrap: [server.address] });
+    const producer = fresh.producer({ acks });
+    const send = () => producer.send({ topic: "timing", value: Buffer.alloc(1) });
+    // Freezes the node between the lookups and the connection for the write.
+    const frozen = Promise.withResolvers<number>();
+    const opens = spyOn(Network.prototype, "node").mockImplementation(function (
+      this: Network,
+      ...args
+    ) {
+      opens.mockRestore();
+      frozen.resolve(sendWhileFrozen(300, async () => {}));
+      return this.node(...args);
+    });
+    await send();
+    expect(await frozen.promise).toBe(count);
+  },
+  20_000,
+);

@@ -1,8 +1,10 @@
 // The client behind links that are slow, distant or dead. Each test has its own link to the same node.
 
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
+import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import { Client, type ClientOptions } from "../../../src/client/client.ts";
+import { Connection } from "../../../src/client/network/connection.ts";
 import { freePort } from "../../harness/process/child.ts";
 import { LinkProxy, SlowLink } from "../../harness/servers/link_proxy.ts";
 import { Server } from "../../harness/servers/server.ts";
@@ -51,6 +53,22 @@ test.concurrent(
       count += records.length;
     expect(count).toBe(100);
     expect(link.bytes.response).toBeWithin(1_000_000, 1_100_000);
+  },
+  timeoutMs,
+);
+
+test.concurrent(
+  "slow link: a consumer fetches less after a response that took more than five seconds",
+  async () => {
+    await fill("sized", 110, 10_000);
+    using requests = spyOn(Connection.prototype, "request");
+    await using client = behind(new SlowLink({ bytesPerSecond: 170_000 }));
+    await Array.fromAsync(client.consumer([{ topic: "sized" }], { untilEnd: true }));
+    const [first, second] = requests.mock.calls
+      .flatMap(([api, , request]) => (api.name === "Fetch" ? [request as FetchRequest] : []))
+      .filter(({ topics }) => topics[0]?.topic === "sized");
+    expect(first?.maxBytes).toBe(2 ** 24);
+    expect(second?.maxBytes).toBeLessThan(2 ** 20);
   },
   timeoutMs,
 );
