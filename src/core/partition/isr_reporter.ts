@@ -117,7 +117,7 @@ export class IsrReporter {
 
   /** Logs those of the proposed changes that the metadata now has. */
   #log(event: "isr-shrunk" | "isr-expanded", proposed: readonly IsrChange[]): void {
-    const { image, effects } = this.#env;
+    const { image } = this.#env;
     const changes = proposed.filter(
       ({ slot, replica }) =>
         image.slotTopic(slot) !== undefined &&
@@ -129,7 +129,8 @@ export class IsrReporter {
         .slice(0, namedPartitionsMax)
         .map(({ slot }) => `${image.slotTopic(slot)?.name}/${image.slotPartition(slot)}`)
         .join(" ");
-      effects.log("info", event, { replica, reason, partitionCount: group.length, partitions });
+      const fields = { replica, reason, partitionCount: group.length, partitions };
+      this.#env.effects.log("info", event, fields);
     }
   }
 

@@ -160,7 +160,10 @@ test.each(["responds", "is unreachable", "deletes the topic"])(
     const isLedBy = (leader: number) => (slot: Slot) => cluster.image.leaderOf(slot) === leader;
     const remote = slots.filter(isLedBy(2));
     const sent: Slot[] = [];
-    const peers = { send: (_: NodeId, { slot }: { slot: Slot }) => void sent.push(slot) };
+    const peers = {
+      send: (_: NodeId, { slot }: { slot: Slot }) => void sent.push(slot),
+      watch: () => null,
+    };
     // The calls below are not part of a step.
     const env: typeof broker = Object.create(broker, { effects: { value: node } });
     const ranges = new FollowerRanges(env, peers as unknown as PeerChannel, () => {});
