@@ -342,7 +342,7 @@ export class ScriptedCluster {
     const { network } = this.#cluster;
     const isLinked = ({ machine, transport }: ScriptedNode, peer: NodeId): boolean =>
       peer === machine.id ||
-      transport.isConnected(peer) ||
+      (transport.isConnected(peer) && !transport.isStale(peer)) ||
       network.isBlocked(addressOf(machine.id, "data"), addressOf(peer, "data"));
     const peers = [...this.nodes.keys()];
     this.#runUntil(() =>

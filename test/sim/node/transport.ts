@@ -52,6 +52,12 @@ export class Transport implements LinkMeter {
     return Boolean(this.#peers.get(peer));
   }
 
+  /** The connection leads to an earlier process of the peer, and this side has yet to notice. */
+  isStale(peer: NodeId): boolean {
+    const current = this.#node.cluster.node(peer).process?.[this.#channel].transport;
+    return current !== undefined && (this.#peers.get(peer)?.other ?? current) !== current;
+  }
+
   /** Keeps a connection to the peer from now on. */
   addPeer(peer: NodeId): void {
     if (peer !== this.#node.id && !this.#peers.has(peer)) this.#dial(peer, 0, false);
