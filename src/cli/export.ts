@@ -131,7 +131,7 @@ export async function exportTopic(
     const unchecked = await waitForTransactions(client, ids, waitMs, pause, "nothing was exported");
     const startedMs = performance.now();
     const sink = new Sink(options.file);
-    const schemas = new RegistrySchemas(target);
+    const schemas = new RegistrySchemas(target, topic);
     const records = new RecordExport(client, topic, partitions.length, sink, schemas);
     const waiting = new WaitingExport(client, topic, schemas);
     try {

@@ -13,7 +13,10 @@ function exportFromOldLeader(count: number): Promise<void> {
     },
   };
   const client = { admin: { delays } } as unknown as Client;
-  return new WaitingExport(client, "reminders", new RegistrySchemas({})).write(1, async () => {});
+  return new WaitingExport(client, "reminders", new RegistrySchemas({}, "reminders")).write(
+    1,
+    async () => {},
+  );
 }
 
 test("export: a leader that cannot list waiting records fails only a topic that has some", async () => {

@@ -2,7 +2,12 @@
 // the destination, and --from the source.
 
 import { NotKafkaError, partitionOfKey, UnreachableError } from "../client/client.ts";
-import { isSkipped, type MirrorStatus, mirrorStatusOf } from "../contracts/operations/mirror.ts";
+import {
+  isSkipped,
+  type MirrorReport,
+  type MirrorStatus,
+  mirrorStatusOf,
+} from "../contracts/operations/mirror.ts";
 import * as mirror from "../mirror/mirror.ts";
 import { plural } from "../text/plural.ts";
 import type { ClusterTarget } from "./cluster.ts";
@@ -167,17 +172,18 @@ function copyOptionsOf(flags: MirrorFlags) {
 }
 
 export async function run(flags: MirrorFlags): Promise<void> {
-  const { schemas, rate, shard = "1/1" } = flags;
+  const { schemas, rate } = flags;
   const bytesPerSecond = rate === undefined ? Infinity : parseSize(rate);
   if (bytesPerSecond < 1) throw usageError("--rate must be at least one byte per second");
-  // Only one of several shards copies the registry by default.
-  const copiesSchemas = schemas === undefined ? shard.startsWith("1/") : schemas !== false;
   const options = {
     ...copyOptionsOf(flags),
     allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
     recopies: selector(flags.recopy, "--recopy", false),
     bytesPerSecond,
-    copySchemas: copiesSchemas ? () => clusters.schemas.copyIfDue() : undefined,
+    copySchemas:
+      schemas === false
+        ? undefined
+        : (topics: ReadonlySet<string>) => clusters.schemas.copyIfDue(topics),
   };
   await using clusters = await connect(flags, retryMs.running);
   const stop = new AbortController();
@@ -230,7 +236,14 @@ async function statusesOf(
     const names = [...(await destination.topics(selects)).topics.keys()];
     if ((await destination.promotions(names)).size === 0) return [];
   }
-  const reports = await destination.reports();
+  return describeReports(await destination.reports(), topics, selects);
+}
+
+function describeReports(
+  reports: ReadonlyMap<string, MirrorReport>,
+  topics: readonly { name: string; source: string }[],
+  selects: mirror.Selector,
+) {
   const now = Date.now();
   const sources = new Map(topics.map(({ name, source }) => [name, source]));
   for (const [name, report] of reports)
@@ -376,7 +389,8 @@ export async function failover(flags: MirrorFlags, format: Format): Promise<void
   ))
     printMessage(`warning: ${message}`);
   // An unavailable coordinator must not prevent a failover.
-  const statuses = await statusesOf(destination, topics, selects).catch(() => []);
+  const reports = await destination.reports().catch(() => undefined);
+  const statuses = reports === undefined ? [] : describeReports(reports, topics, selects);
   for (const { topic, lag, lagMs, error } of statuses) {
     if (error !== null) printMessage(escapeControls(error, true));
     if (lagMs !== null)
@@ -395,13 +409,13 @@ export async function failover(flags: MirrorFlags, format: Format): Promise<void
     topics,
     skipped,
     printMessage,
+    flags.schemas === false ? undefined : reports,
   );
   await showPromoted(format, partitions);
   if (failures.size === 0) return;
   for (const [topic, message] of failures) printMessage(escapeControls(`${topic}: ${message}`));
   throw new CommandError(
     CommandExit.failed,
-    `cannot leave a gap in the offsets of ${plural(failures.size, "topic")}, which producers still cannot write to`,
-    "repeat the command, or add --skip-offsets 0 if no reader stores offsets outside of its group",
+    `cannot fail over ${plural(failures.size, "topic")}, which producers still cannot write to`,
   );
 }

@@ -28,8 +28,8 @@ export async function checkTopicOf(
   if (!topicId.startsWith(topicIdPrefix))
     throw new CommandError(
       CommandExit.failed,
-      `the position belongs to another topic, such as an earlier "${topic}" that was deleted`,
-      `start from earliest or latest, or remove "@${topicIdPrefix}" to use the same offsets`,
+      `the position belongs to another topic, such as an earlier "${topic}" that was deleted, or the source of a mirror`,
+      `if this topic was mirrored from that one, remove the tag from "@" on to continue at the same offsets; otherwise, start from earliest or latest`,
     );
   if (offsetHistory === undefined) return;
   const check = checkPositions(offsetHistory, partitions.length, positions, mark);

@@ -178,10 +178,11 @@ export class Cluster implements AsyncDisposable {
     { topic, partition }: PartitionId,
     offset: number,
     isolation: Isolation = "read_committed",
+    fetchBytes = 2 * 1024 * 1024,
   ) {
     const starts = await this.offsets([{ topic, partition }], Time.earliest);
     const assignment = { topic, partition, from: { offset: Math.max(offset, ...starts) } };
-    const options = { untilEnd: true, isolation, fetchBytes: 2 * 1024 * 1024 };
+    const options = { untilEnd: true, isolation, fetchBytes };
     yield* new Consumer(this.network, [assignment], options).fetchedBatches();
   }
 

@@ -249,8 +249,8 @@ function hasTaskDue({ state, start, end, sourceStart, retryAt }: PartitionCopy):
   return (state === "resuming" || canTrim) && performance.now() >= retryAt;
 }
 
-function isFetchable({ state, isAtLimit }: PartitionCopy): boolean {
-  return state === "copying" && !isAtLimit;
+function isFetchable({ state, isAtLimit, of }: PartitionCopy): boolean {
+  return state === "copying" && !isAtLimit && performance.now() >= (of.heldUntil ?? 0);
 }
 
 function isLarge({ batch }: Append): boolean {

@@ -2,12 +2,17 @@
 // one (ADR 386). A reader that was ahead of the copy is then inside the gap, and continues after it.
 
 import { keyOf, type PartitionId } from "../admin/admin.ts";
-import { viewOf } from "../base/arrays.ts";
+import { elementAt, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { KafkaError, type TopicMetadata } from "../client/client.ts";
 import { atLeader, gapsOf } from "../client/internal.ts";
 import { Attribute } from "../contracts/log/batch_summary.ts";
-import { formatGaps, gapsWithin, type OffsetGaps } from "../contracts/operations/offset_gaps.ts";
+import {
+  failoverGapDefault,
+  formatGaps,
+  gapsWithin,
+  type OffsetGaps,
+} from "../contracts/operations/offset_gaps.ts";
 import { batchAttributes, batchEndOffset, batchRecordsCount } from "../wire/batch.ts";
 import { buildMarkedGap, offsetsPerBatchMax } from "../wire/mirrored_batches.ts";
 import {
@@ -45,6 +50,28 @@ export async function leaveGaps(
     }),
   );
   return formatGaps(all);
+}
+
+/**
+ * Returns the `offsetGapsConfig` of a topic that gets no new gap, and whose partitions have these `ends`, or -1
+ * if unavailable. It has what an earlier attempt has left, and none of the offsets that new records will get.
+ */
+export async function findGaps(
+  destination: Cluster,
+  topic: TopicMetadata,
+  ends: readonly number[],
+): Promise<string> {
+  const all: OffsetGaps[] = [];
+  await forEachConcurrently(partitionsOf(topic), async (id) => {
+    const to = elementAt(ends, id.partition);
+    const from =
+      to < offsetsPerBatchMax
+        ? to
+        : await findGapStart(destination, id, await destination.range(id), failoverGapDefault);
+    const earlier = gapsWithin(gapsOf(topic, id.partition), 0, from);
+    all[id.partition] = from < to ? [...earlier, { from, to }] : earlier;
+  });
+  return all.every((gaps) => gaps.length === 0) ? "" : formatGaps(all);
 }
 
 /** An interrupted failover has left unused offsets at the end, which belong to the same gap. */

@@ -77,8 +77,15 @@ export interface MirrorOptions {
   readonly bytesPerSecond: number;
   readonly copiesAcls: boolean;
   readonly copiesQuotas: boolean;
-  /** Called periodically while any topic is mirrored. Returns a message for each subject that failed. */
-  readonly copySchemas?: (() => Promise<ReadonlyMap<string, string>>) | undefined;
+  /** Called periodically with the mirrored topics, while there are any. */
+  readonly copySchemas?: ((topics: ReadonlySet<string>) => Promise<SchemaProblems>) | undefined;
+}
+
+export interface SchemaProblems {
+  /** A message for each subject that is not copied in full. */
+  readonly failures: ReadonlyMap<string, string>;
+  /** A message for each topic whose records could decode with another schema in the destination. */
+  readonly conflicts: ReadonlyMap<string, string>;
 }
 
 const intervalsMs = {
@@ -94,6 +101,8 @@ const intervalsMs = {
 const estimateMs = 60_000;
 /** How long a look at the topics waits for missing ones. The next one finds those created later. */
 const creationWaitMs = 1000;
+/** How long a first copy waits for the comparison of its schemas, which a large registry makes slow. */
+const schemaWaitMs = 30_000;
 const errorCharsMax = 500;
 const noticesMax = 10_000;
 
@@ -104,6 +113,8 @@ interface Topic extends MirroredTopic {
   /** Until its configs are copied once, the topic gets no records. */
   isConfigured: boolean;
   error: string | null;
+  /** While the topic has one, it gets no records. It lasts until a comparison of the schemas has succeeded. */
+  schemaConflict: string | null;
   /** As last reported. It does not advance while the topic has an error. */
   syncedAt: number;
 }
@@ -203,11 +214,19 @@ export class Mirror {
   };
 
   async #copySchemas(copy: NonNullable<MirrorOptions["copySchemas"]>): Promise<void> {
-    this.#schemaErrors = await copy().catch((error: unknown) => {
+    const topics = [...this.#topics.values()];
+    try {
+      const { failures, conflicts } = await copy(new Set(this.#topics.keys()));
+      this.#schemaErrors = failures;
+      for (const message of failures.values()) this.#notify(message);
+      for (const [name, message] of conflicts) this.#notify(`${name}: stopped: ${message}`);
+      for (const topic of topics) topic.schemaConflict = conflicts.get(topic.name) ?? null;
+    } catch (error) {
       this.#schemaErrors = `cannot copy schemas: ${messageOf(error)}`;
       throw error;
-    });
-    for (const message of this.#schemaErrors.values()) this.#notify(message);
+    } finally {
+      for (const topic of topics) topic.heldUntil = topic.schemaConflict === null ? 0 : Infinity;
+    }
   }
 
   /** The failure of another subject is only a warning, and its name may be hidden by ACLs. */
@@ -305,6 +324,10 @@ export class Mirror {
     sourceId: string,
     report?: MirrorReport,
   ): void {
+    const copiesSchemas = this.#options.copySchemas !== undefined;
+    const isFirstCopy = report?.isFirstCopy ?? true;
+    const schemaConflict = copiesSchemas && report?.hasSchemaConflict ? report.error : null;
+    const waitMs = copiesSchemas && isFirstCopy ? schemaWaitMs : 0;
     this.#topics.set(name, {
       name,
       sourceId,
@@ -312,7 +335,9 @@ export class Mirror {
       allowsGaps: this.#options.allowsGaps(name),
       isCompacted: false,
       tombstoneMs: Infinity,
-      isFirstCopy: report?.isFirstCopy ?? true,
+      isFirstCopy,
+      heldUntil: schemaConflict === null ? performance.now() + waitMs : Infinity,
+      schemaConflict,
       copies: [],
       lags: [],
       isConfigured: false,
@@ -447,7 +472,7 @@ export class Mirror {
   }
 
   #reportOn(topic: Topic): MirrorReport {
-    const { copies, lags, error } = topic;
+    const { copies, lags, error, schemaConflict } = topic;
     const now = Date.now();
     if (error === null) {
       topic.isFirstCopy &&= copies.some(({ hasCaughtUp }) => !hasCaughtUp);
@@ -461,6 +486,7 @@ export class Mirror {
     lags.push({ at: now, lag });
     const errorOf = (copy: PartitionCopy) => copy.error ?? this.#copier.trimErrors.get(copy);
     const failed = copies.find(({ isStopped }) => isStopped) ?? copies.find(errorOf);
+    const copyError = failed ? `${keyOf(failed)}: ${errorOf(failed)}` : error;
     return {
       reportedAt: now,
       syncedAt: topic.syncedAt,
@@ -470,8 +496,9 @@ export class Mirror {
       lag,
       remainingMs:
         lag < oldest.lag ? Math.round((lag * (now - oldest.at)) / (oldest.lag - lag)) : null,
-      stoppedPartitions: sum((copy) => Number(copy.isStopped)),
-      ...this.#errorFields(topic.name, failed ? `${keyOf(failed)}: ${errorOf(failed)}` : error),
+      stoppedPartitions: sum((copy) => Number(copy.isStopped || schemaConflict !== null)),
+      hasSchemaConflict: schemaConflict !== null,
+      ...this.#errorFields(topic.name, schemaConflict ?? copyError),
     };
   }
 }
@@ -486,6 +513,7 @@ function skippedReport(message: string, partitions: number): MirrorReport {
     lag: 0,
     remainingMs: null,
     stoppedPartitions: partitions,
+    hasSchemaConflict: false,
     isWarning: false,
     error:
       message.length > errorCharsMax

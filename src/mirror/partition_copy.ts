@@ -29,6 +29,8 @@ export interface MirroredTopic {
   gaps?: string;
   /** See `MirrorReport.isFirstCopy`. */
   isFirstCopy: boolean;
+  /** Monotonic ms before which no record is fetched, because it might decode with another schema. */
+  heldUntil?: number;
 }
 
 /** Writes one line for the operator. */

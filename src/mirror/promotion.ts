@@ -6,9 +6,9 @@ import { elementAt } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { stringBytesMax } from "../limits/limits.ts";
 import { KafkaError, Time, type TopicMetadata } from "../client/client.ts";
-import { gapsOf } from "../client/internal.ts";
 import {
   mirrorPromotionConfig,
+  type MirrorReport,
   mirrorSourceConfig,
   type Promotion,
 } from "../contracts/operations/mirror.ts";
@@ -36,8 +36,8 @@ import { savePromotions } from "./ownership.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
 import { copyQueueConfigs } from "./queue_configs.ts";
 import { findUnpaused } from "./delays.ts";
-import { leaveGaps } from "./failover_gaps.ts";
-import { formatGaps, gapsWithin, offsetGapsConfig } from "../contracts/operations/offset_gaps.ts";
+import { findGaps, leaveGaps } from "./failover_gaps.ts";
+import { offsetGapsConfig } from "../contracts/operations/offset_gaps.ts";
 import { targetOf } from "../contracts/log/delays.ts";
 
 export interface PromotedPartition extends PartitionId {
@@ -214,37 +214,47 @@ async function compareEnds(
 
 /**
  * `skippedOffsets` are left unused first, so that no offset of a lost record gets another one. A topic in
- * which that fails stays a mirror, and has its error in `failures`.
+ * which that fails, or whose report has a schema conflict, stays a mirror and has its error in `failures`.
  */
 export async function failOver(
   destination: Cluster,
   all: readonly Mirrored[],
   skippedOffsets: number,
   log: Log,
+  reports: ReadonlyMap<string, MirrorReport> = new Map(),
 ): Promise<{ partitions: PromotedPartition[]; failures: ReadonlyMap<string, string> }> {
   // Without a gap, an unavailable partition must not keep its topic read-only.
   const queries = all.flatMap(partitionsOf).map((id) => ({ ...id, timestamp: Time.latest }));
   const found = await destination.admin.availableOffsets(queries);
   const ends = new Map(queries.map((id, i) => [keyOf(id), found[i]?.offset ?? -1]));
+  const endsOf = (topic: Mirrored) => partitionsOf(topic).map((id) => ends.get(keyOf(id)) ?? -1);
   const gaps = new Map<string, string>();
   const failures = new Map<string, string>();
+  for (const { name } of all) {
+    const report = reports.get(name);
+    if (report?.hasSchemaConflict) failures.set(targetOf(name) ?? name, report.error ?? "");
+  }
+  const leaveGapsOf = async (topic: Mirrored): Promise<void> => {
+    if (skippedOffsets === 0) {
+      const config = await findGaps(destination, topic, endsOf(topic));
+      if (config !== "" || topic.offsetHistory?.gaps) gaps.set(topic.name, config);
+      return;
+    }
+    const unavailable = endsOf(topic).indexOf(-1);
+    if (unavailable >= 0) throw new Error(`partition ${unavailable} is unavailable`);
+    gaps.set(topic.name, await leaveGaps(destination, topic, skippedOffsets));
+  };
   // Only its leader reads a delay topic.
-  const read = skippedOffsets === 0 ? [] : all.filter(({ name }) => targetOf(name) === null);
+  const read = all.filter(({ name }) => targetOf(name) === null && !failures.has(name));
   await forEachConcurrently(read, (topic) =>
-    leaveGaps(destination, topic, skippedOffsets).then(
-      (config) => gaps.set(topic.name, config),
-      (error: unknown) => failures.set(topic.name, messageOf(error)),
+    leaveGapsOf(topic).catch((error: unknown) =>
+      failures.set(
+        topic.name,
+        `cannot leave a gap in the offsets: ${messageOf(error)}; repeat the command, or add --skip-offsets 0 if no reader stores offsets outside of its group`,
+      ),
     ),
   );
   const topics = all.filter(({ name }) => !failures.has(targetOf(name) ?? name));
-  const endsOf = (topic: Mirrored) => partitionsOf(topic).map((id) => ends.get(keyOf(id)) ?? -1);
-  // New records must not get offsets that the source's config lists as unused.
-  for (const topic of topics)
-    if (!gaps.has(topic.name) && topic.offsetHistory?.gaps)
-      gaps.set(
-        topic.name,
-        formatGaps(endsOf(topic).map((end, i) => gapsWithin(gapsOf(topic, i), 0, end))),
-      );
   return {
     partitions: await makeWritable(destination, topics, topics.flatMap(endsOf), log, gaps),
     failures,
@@ -253,7 +263,8 @@ export async function failOver(
 
 /**
  * Returns once no reachable node rejects producers or accepts the mirror. `copied` has the end of each
- * partition's copy, or -1 if it cannot be recorded. `gaps` has the topics whose `offsetGapsConfig` changes.
+ * partition's copy, or -1 if it is unavailable, which leaves it out of the result. `gaps` has the topics whose
+ * `offsetGapsConfig` changes.
  */
 async function makeWritable(
   destination: Cluster,
@@ -295,7 +306,7 @@ async function makeWritable(
     if ((await describeMirrorSources(node, names)).size > 0)
       throw new KafkaError(ErrorCode.REQUEST_TIMED_OUT, `node ${id}`, "its metadata is stale");
   });
-  const ids = topics.flatMap(partitionsOf);
+  const ids = topics.flatMap(partitionsOf).filter((_, i) => copied[i] !== -1);
   const ends = await destination.offsets(ids, Time.latest);
   await savePromotions(destination, log);
   return ids.map((id, i) => ({ ...id, end: elementAt(ends, i) }));

@@ -10,19 +10,21 @@ import { type Cluster, forEachConcurrently, partitionsOf } from "./cluster.ts";
 /** A version of a subject, as both a registry's API and its topic have it. */
 export interface NamedSchema {
   readonly subject: string;
+  readonly version: number;
   readonly id: number;
   readonly schema: string;
   readonly guid?: string | undefined;
-  readonly references?: readonly object[] | undefined;
+  readonly references?: readonly Pick<NamedSchema, "subject" | "version">[] | undefined;
 }
 
 const sampledPartitionsMax = 4;
 /** Reaches past the markers at the end of a partition. */
 const lastOffsets = 16;
 const sampledIdsMax = 100;
+const sampledBytes = 32 * 1024;
 const schemasPartition = { topic: schemasTopic, partition: 0 };
 
-/** Returns, by topic, the schema IDs in some of its oldest and newest records, if it has any. */
+/** Returns, for each topic that has records, the schema IDs in some of the oldest and newest. */
 export async function sampleSchemaIds(
   source: Cluster,
   topics: readonly TopicMetadata[],
@@ -34,11 +36,10 @@ export async function sampleSchemaIds(
     const { start, end } = elementAt(ranges, i);
     for (const offset of start < end ? new Set([start, Math.max(start, end - lastOffsets)]) : [])
       try {
-        for await (const fetched of source.batchesFrom(id, offset)) {
-          for (const [, schemaId] of recordsOf(fetched).flatMap(schemaIdsOf)) {
-            const known = found.getOrInsertComputed(id.topic, () => new Set());
-            if (known.size < sampledIdsMax) known.add(schemaId);
-          }
+        for await (const fetched of source.batchesFrom(id, offset, undefined, sampledBytes)) {
+          const known = found.getOrInsertComputed(id.topic, () => new Set());
+          for (const each of recordsOf(fetched).flatMap(schemaIdsOf))
+            if (!each.canBeLong && known.size < sampledIdsMax) known.add(each.id);
           if (offset < end - lastOffsets) break;
         }
       } catch {

@@ -147,7 +147,7 @@ export function statedSchemasOf(
 ): { id: number; guid: string }[] {
   const guids = records.schemaGuids[index];
   if (guids === undefined) return [];
-  return schemaIdsOf(records.recordAt(index)).flatMap(([part, id]) => {
+  return schemaIdsOf(records.recordAt(index)).flatMap(({ part, id }) => {
     const guid = guids[part];
     return guid === undefined ? [] : { id, guid };
   });

@@ -132,6 +132,12 @@ export class SchemaRegistry {
     return this.store.state;
   }
 
+  /** The next new schema gets a higher ID than this. */
+  async idMax(): Promise<number> {
+    const { lineage } = await this.store.sync();
+    return this.store.state.idMax(lineage);
+  }
+
   /** Returns the subject's version with this schema, and creates it if there is none. */
   async register(request: SchemaRequest, writer?: Writer<Registration>): Promise<SchemaVersion> {
     const current = await this.current();

@@ -2,7 +2,10 @@
 
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { failoverGapDefault as gap } from "../../src/contracts/operations/offset_gaps.ts";
+import {
+  failoverGapDefault as gap,
+  offsetGapsConfig,
+} from "../../src/contracts/operations/offset_gaps.ts";
 import { Cluster } from "../../src/mirror/cluster.ts";
 import { leaveGaps } from "../../src/mirror/failover_gaps.ts";
 import { cli, RunningCli } from "../harness/process/cli.ts";
@@ -12,16 +15,20 @@ import { TransactionalProducer } from "../harness/kafka/transactional_producer.t
 import type { Acl } from "../../src/contracts/access/acls.ts";
 import { call } from "../node/registry/http.ts";
 import { MirroredSchemas } from "../../src/cli/schema/mirrored_schemas.ts";
+import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
+import * as promotion from "../../src/mirror/promotion.ts";
+import { SeenEntries } from "../../src/mirror/seen_entries.ts";
+import { ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 
 type Side = Awaited<ReturnType<typeof start>>;
 const stack = new AsyncDisposableStack();
 let main: Side;
 let standby: Side;
 
-async function start() {
+async function start(authorization = { superUser: "User:ANONYMOUS", allowsUnprotected: false }) {
   const http = await startHttp({
     kafka: { "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1 },
-    authorization: { superUser: "User:ANONYMOUS", allowsUnprotected: false },
+    authorization,
   });
   stack.defer(() => http.server.dispose());
   const options = { bootstrap: [http.server.address] };
@@ -112,6 +119,10 @@ test("failover: a reader that was ahead gets every new record, and no lag or cou
   await write(standby, "events", "de");
   const { admin, base, client } = standby;
   expect(await read(standby, "events", "from=0:500")).toBe("de");
+  const saved: string = (await get(urlOf(main, "events"))).body.next;
+  const rejected = await get(`${urlOf(standby, "events")}?from=${saved}`);
+  expect(rejected.body.detail).toContain("If this topic was mirrored from that one, remove");
+  expect(await read(standby, "events", `from=${saved.split("@")[0]}`)).toBe("de");
   expect(await read(standby, "events", "from=last:3")).toBe("cde");
   const last = await standby.run("consume", "events", "--from", "last:3", "--format", "%k");
   expect(last.out).toBe("cde");
@@ -230,9 +241,80 @@ test("failover: a copied delayed record survives although the copy of its topic 
       return (report?.lag ?? 0) > 1;
     });
     expect(await waitingCount()).toBe(1);
+    // The copy of the delay topic can wait for this long before it stops.
+    const configs = await standby.cluster.configs(["__delayed.reminders"]);
+    expect(configs.get("__delayed.reminders")).toContainEqual(
+      expect.objectContaining({ name: "delete.retention.ms", value: "86400000" }),
+    );
   }
   await failOver("reminders");
   await untilRead(standby, "reminders", "r");
+}, 60_000);
+
+const mirrorConfigs = { [mirrorSourceConfig]: "cluster/topic" };
+
+test("failover: a topic with an unavailable partition gets no gap, and --skip-offsets 0 records an earlier one", async () => {
+  const fixture = await ClusterFixture.start(3, 1, { "replication.rebuild_delay_ms": 600_000 });
+  await using _ = { [Symbol.asyncDispose]: () => fixture.dispose() };
+  const { admin } = fixture.client;
+  await admin.createTopic({ name: "spread", partitions: 3, replicas: 1, configs: mirrorConfigs });
+  await admin.createTopic({ name: "whole", partitions: 1, replicas: 3, configs: mirrorConfigs });
+  const { partitions } = await admin.topic("spread");
+  const lost = partitions.findIndex(({ leader }) => leader === 3);
+  const intact = { topic: "spread", partition: (lost + 1) % 3 };
+  await fixture.cluster.server(3).stop();
+  await admin.offsets(
+    [intact, { topic: "whole", partition: 0 }].map((id) => ({ ...id, timestamp: -1 })),
+  );
+  const bootstrap = fixture.running.map((id) => fixture.cluster.server(id).address);
+  await using cluster = new Cluster({ bootstrap, retryMs: 3000 });
+  const failOverAll = async (skipped: number) =>
+    promotion.failOver(cluster, await cluster.mirroredTopics(() => true), skipped, () => {});
+
+  const first = await failOverAll(gap);
+  expect(first.partitions).toEqual([{ topic: "whole", partition: 0, end: gap }]);
+  expect([...first.failures]).toEqual([
+    ["spread", expect.stringContaining(`partition ${lost} is unavailable`)],
+  ]);
+  expect((await cluster.range(intact)).end).toBe(0);
+
+  // Another attempt was interrupted after its first partition.
+  const spread = await admin.topic("spread");
+  const interrupted = spread.partitions.filter(({ partition }) => partition === intact.partition);
+  await leaveGaps(cluster, { ...spread, partitions: interrupted }, gap);
+  const second = await failOverAll(0);
+  expect(second.failures.size).toBe(0);
+  expect(second.partitions).toContainEqual({ ...intact, end: gap });
+  expect(await cluster.mirroredTopics(() => true)).toEqual([]);
+  expect((await cluster.configs(["spread"])).get("spread")).toContainEqual(
+    expect.objectContaining({ name: offsetGapsConfig, value: expect.stringContaining(`0+${gap}`) }),
+  );
+}, 120_000);
+
+test("failover: a standby that is not finalized gets its gap and no list of ACLs, with warnings", async () => {
+  const { cluster } = standby;
+  const lines: string[] = [];
+  const log = (line: string) => void lines.push(line);
+  const configure = cluster.admin.configureTopic.bind(cluster.admin);
+  // A node of this release cannot start at an earlier level.
+  using _level = spyOn(cluster, "featureLevel").mockResolvedValue(10);
+  using _configs = spyOn(cluster.admin, "configureTopic").mockImplementation((name, changes) =>
+    offsetGapsConfig in changes ? Promise.reject(new Error("too new")) : configure(name, changes),
+  );
+  await standby.admin.createTopic({ name: "early", configs: mirrorConfigs });
+  const topics = await cluster.mirroredTopics((name) => name === "early");
+  expect((await promotion.failOver(cluster, topics, gap, log)).partitions).toMatchObject([
+    { end: gap },
+  ]);
+  await write(standby, "early", "a");
+  const seen = new SeenEntries({ source: main.cluster, destination: cluster }, "entry", log);
+  await seen.load();
+  await seen.save(new Set(["digest"]));
+  expect((await seen.load()).size).toBe(0);
+  expect(lines).toEqual([
+    expect.stringContaining("will include its unused offsets"),
+    expect.stringContaining("upgrade finalize"),
+  ]);
 }, 60_000);
 
 const register = ({ server }: Side, subject: string, field: string, ids = {}) =>
@@ -245,11 +327,11 @@ const register = ({ server }: Side, subject: string, field: string, ids = {}) =>
     ...ids,
   });
 
-async function writeCents(topic: string, side = main): Promise<number> {
+async function writeCents(topic: string, side = main, cents = 500): Promise<number> {
   await side.admin.createTopic({ name: topic });
   const { id } = await register(side, `${topic}-value`, topic);
   const url = `${urlOf(side, topic)}?valueSubject=${topic}-value`;
-  expect((await send(url, "POST", { value: { [topic]: 500 } })).status).toBe(200);
+  expect((await send(url, "POST", { value: { [topic]: cents } })).status).toBe(200);
   return id;
 }
 
@@ -277,24 +359,38 @@ test("schemas: an import takes a record only once its ID has the same schema", a
   expect(await importLines(other, "--no-schema-check")).toMatchObject({ code: 0 });
 }, 60_000);
 
-test("schemas: a mirror copies them by default, and a promotion refuses an ID with another schema", async () => {
+test("schemas: a mirror copies them by default, and nothing accepts an ID with another schema", async () => {
   await write(main, "untyped", "a");
-  await using _ = startMirror("payments,refunds,untyped");
+  await using _ = startMirror("payments,untyped");
   await untilRead(standby, "untyped", "a");
   const id = await writeCents("payments");
   await until(
     "the record decodes",
     async () => (await decode(standby, "payments"))?.payments === 500,
   );
-  await until(
-    "the import has ended",
-    async () => (await call(standby.server, "GET /mode")).mode === "READWRITE",
-  );
   expect((await register(standby, "sensors-value", "degrees")).id).toBeGreaterThan(1_000_000);
 
   await call(standby.server, "PUT /mode/taken?force=true", { mode: "IMPORT" });
   await register(standby, "taken", "degrees2", { id: id + 1, version: 1 });
   expect(await writeCents("refunds")).toBe(id + 1);
+  await main.admin.createTopic({ name: "credits" });
+  await register(main, "credits-value", "refunds");
+  {
+    await using _held = startMirror("refunds,credits");
+    await until("both topics are stopped", async () => {
+      const reports = await standby.cluster.reports();
+      return ["refunds", "credits"].every((name) => reports.get(name)?.stoppedPartitions === 1);
+    });
+  }
+  expect((await get(urlOf(standby, "refunds"))).body.records).toEqual([]);
+  const failover = ["mirror", "failover", "--topics", "credits", "--yes"];
+  expect(await standby.run(...failover)).toMatchObject({
+    code: 1,
+    err: expect.stringContaining(`credits: schema ID ${id + 1}`),
+  });
+  expect(await standby.run(...failover, "--no-schemas")).toMatchObject({ code: 0 });
+
+  await using _unchecked = startMirror("refunds", ["--no-schemas"]);
   await until("the record is copied", async () => (await decode(standby, "refunds")) !== undefined);
   const run = (name: string, topic: string, ...flags: string[]) =>
     standby.run("mirror", name, "--from", main.server.address, "--topics", topic, ...flags);
@@ -328,4 +424,120 @@ test("schemas: a promotion that cannot reach the source's registry refuses a top
   await expect(schemas.copyForPromotion([await main.admin.topic("orders")])).rejects.toThrow(
     /the destination lacks \d schemas? of the source/,
   );
+}, 60_000);
+
+test("schemas: an export takes a 64-bit number for a schema ID only if the topic's subject has that ID", async () => {
+  // This value has eight bytes too.
+  const id = await writeCents("totals", main, 100_000);
+  const key = Buffer.alloc(8);
+  key.writeBigInt64BE(BigInt(id) << 24n);
+  await main.client.producer().send({ topic: "totals", key, value: "a" });
+  const lines = (await main.run("export", "totals")).out.trim().split("\n");
+  expect(lines.map((line) => line.match(/\w+SchemaGuid/g))).toEqual([["valueSchemaGuid"], null]);
+}, 60_000);
+
+const subjectsOf = ({ server }: Side) => call(server, "GET /subjects");
+
+test("schemas: a default mirror and its rollback change only what their topics need", async () => {
+  const [old, live] = await Promise.all([start(), start()]);
+  await call(live.server, "PUT /config", { compatibility: "FULL_TRANSITIVE" });
+  await register(live, "other-value", "degrees");
+  await writeCents("other", old);
+  await register(old, "com.example.Unused", "unused");
+  await register(old, "money", "money");
+  await old.admin.createTopic({ name: "bills" });
+  const registerBills = ({ server }: Side, fields: object[]) =>
+    call(server, "POST /subjects/bills-value/versions", {
+      schema: JSON.stringify({ type: "record", name: "bills", fields }),
+      references: [{ name: "money", subject: "money", version: 1 }],
+    });
+  const sum = { name: "sum", type: "money" };
+  await registerBills(old, [sum]);
+  const value = { sum: { money: 5 } };
+  await send(`${urlOf(old, "bills")}?valueSubject=bills-value`, "POST", { value });
+  {
+    await using _ = startMirror("bills", [], old, live);
+    await until("the record decodes", async () => (await decode(live, "bills")) !== undefined);
+  }
+  const from = ["--from", old.server.address, "--topics", "bills"];
+  expect(await live.run("mirror", "promote", ...from, "--quiet-period", "1ms")).toMatchObject({
+    code: 0,
+  });
+  expect(await decode(live, "bills")).toEqual(value);
+  expect(await subjectsOf(live)).toEqual(["bills-value", "money", "other-value"]);
+  const levelOf = async (path: string) =>
+    (await call(live.server, `GET ${path}`)).compatibilityLevel;
+  expect(await levelOf("/config")).toBe("FULL_TRANSITIVE");
+  expect(await levelOf("/config/bills-value")).toBe("BACKWARD");
+  const changes = (await live.run("consume", "_schemas", "--format", "%k %s\n")).out.split("\n");
+  const imports = changes.filter((line) => line.includes("IMPORT"));
+  expect(imports.map((line) => /money|bills-value/.exec(line)?.[0])).toEqual([
+    "money",
+    "bills-value",
+  ]);
+
+  const { id } = await registerBills(live, [sum, { name: "tax", type: "int", default: 0 }]);
+  expect(await live.run("mirror", "rollback", ...from.with(0, "--to"))).toMatchObject({ code: 0 });
+  expect(await call(old.server, "GET /subjects/bills-value/versions/2")).toMatchObject({ id });
+}, 60_000);
+
+test("schemas: mirrors in both directions leave each registry its own IDs", async () => {
+  const [a, b] = await Promise.all([start(), start()]);
+  await writeCents("east", a);
+  await write(b, "west", "w");
+  const copy = (source: Side, destination: Side, topic: string) => {
+    const clusters = { source: source.cluster, destination: destination.cluster };
+    const schemas = new MirroredSchemas({ http: destination.base() }, clusters, null);
+    return schemas.copyIfDue(new Set([topic]));
+  };
+  for (let round = 0; round < 2; round += 1) {
+    await copy(a, b, "east");
+    await copy(b, a, "west");
+  }
+  expect(await register(b, "next", "b")).toMatchObject({ id: 10_000_001 });
+  expect(await register(a, "next", "a")).toMatchObject({ id: 20_000_001 });
+}, 60_000);
+
+test("schemas: a record type's subject is copied, and refused while the source hides it", async () => {
+  const [old, next] = await Promise.all([
+    start({ superUser: "User:admin", allowsUnprotected: true }),
+    start(),
+  ]);
+  await old.admin.createTopic({ name: "mixed" });
+  await register(old, "com.example.Paid", "paid");
+  await register(old, "com.example.Rare", "rare");
+  await send(`${urlOf(old, "mixed")}?valueSubject=com.example.Paid`, "POST", {
+    value: { paid: 5 },
+  });
+  const deny: Acl = {
+    resourceType: "Topic",
+    resourceName: "com.example.",
+    patternType: "Prefixed",
+    principal: "User:ANONYMOUS",
+    host: "*",
+    operation: "All",
+    permission: "Deny",
+  };
+  await old.admin.acls.create([deny]);
+  await until("the subjects are hidden", async () => (await subjectsOf(old)).length === 0);
+  const hidden = "records of mixed have schema ID 1, whose subject the source's user cannot read";
+  {
+    await using _ = startMirror("mixed", [], old, next);
+    await until("the mirror has the record, and reports its schema", async () => {
+      const report = (await next.cluster.reports()).get("mixed");
+      return report?.lag === 0 && report.error?.includes(hidden) === true;
+    });
+  }
+  const from = ["--from", old.server.address, "--topics", "mixed"];
+  const promote = () => next.run("mirror", "promote", ...from, "--quiet-period", "1ms");
+  expect(await next.run("mirror", "check", ...from)).toMatchObject({
+    code: 1,
+    out: expect.stringContaining(hidden),
+  });
+  expect(await promote()).toMatchObject({ code: 1, err: expect.stringContaining(hidden) });
+  await old.admin.acls.delete([deny]);
+  await until("the subjects are visible", async () => (await subjectsOf(old)).length === 2);
+  expect(await promote()).toMatchObject({ code: 0 });
+  expect(await subjectsOf(next)).toEqual(["com.example.Paid", "com.example.Rare"]);
+  expect(await decode(next, "mixed")).toEqual({ paid: 5 });
 }, 60_000);

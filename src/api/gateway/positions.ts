@@ -85,7 +85,7 @@ export function checkTopicTag(topic: Topic, position: string, field: string): st
   if (!topic.id.startsWith(idPrefix))
     throw new Problem(
       "topic-recreated",
-      `the position in "${field}" belongs to another topic, such as an earlier "${topic.name}" that was deleted. Start again from "earliest" or "latest". To use the same offsets in this topic, remove the "${tag}" at its end.`,
+      `the position in "${field}" belongs to another topic, such as an earlier "${topic.name}" that was deleted, or the source of a mirror. If this topic was mirrored from that one, remove the "${tag}" at the position's end to continue at the same offsets. Otherwise, start again from "earliest" or "latest".`,
       { pointer: `/${field}`, retryable: false },
     );
   const offsets = position.slice(0, -tag.length);

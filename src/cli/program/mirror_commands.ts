@@ -22,7 +22,7 @@ function withGroups(command: Command): Command {
 
 function withSchemas(command: Command, help: string): Command {
   return command
-    .option("--schemas <url>", `${help} (default: that of a Pyralog source)`)
+    .option("--schemas <url>", `${help} (default: the topics' schemas, if the source is Pyralog)`)
     .option("--no-schemas", "copy no schemas")
     .option(...http);
 }
@@ -122,6 +122,7 @@ export function addMirror(program: Command): void {
       "leave this many offsets unused in each partition, or 0 for none",
       String(failoverGapDefault),
     )
+    .option("--no-schemas", "proceed although a schema ID means something else here")
     .option(...yes);
   failover.action(async () => (await load()).failover(flagsOf(failover), format(failover)));
 }

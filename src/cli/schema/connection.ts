@@ -29,20 +29,28 @@ export async function ignoreNotFound<T>(request: Promise<T>): Promise<T | null> 
 }
 
 /**
- * Returns a function that gives the GUID of a schema ID, or null if the registry lacks the ID. If the cluster
- * has no registry that this user can reach, the function gives undefined, and `onFailure` is called once.
+ * Returns a function that reads `/schemas/ids/ID` plus a suffix, and gives null if the registry lacks the ID. If the
+ * cluster has no registry that this user can reach, the function gives undefined, and `onFailure` is called once.
  */
-export function guidLookup(target: ClusterTarget, onFailure: (reason: string) => void) {
+export function schemaLookup(target: ClusterTarget, onFailure: (reason: string) => void) {
   let registry: Promise<Call | null> | undefined;
-  return async (id: number): Promise<string | null | undefined> => {
+  return async <T>(id: number, suffix = ""): Promise<T | null | undefined> => {
     const call = await (registry ??= connectRegistry(target).catch((error: unknown) => {
       if (!(error instanceof CommandError)) throw error;
       onFailure(error.message);
       return null;
     }));
     if (call === null) return undefined;
-    const found = await ignoreNotFound(call<{ guid: string }>("GET", pathOf("schemas", "ids", id)));
-    return found?.guid ?? null;
+    return ignoreNotFound(call<T>("GET", pathOf("schemas", "ids", id) + suffix));
+  };
+}
+
+/** Like `schemaLookup`, for the GUID of an ID. */
+export function guidLookup(target: ClusterTarget, onFailure: (reason: string) => void) {
+  const read = schemaLookup(target, onFailure);
+  return async (id: number): Promise<string | null | undefined> => {
+    const found = await read<{ guid: string }>(id);
+    return found === null ? null : found?.guid;
   };
 }
 

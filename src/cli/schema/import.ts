@@ -22,6 +22,11 @@ const reservedIdsMax = 999_999_999;
 
 type Read = <T>(path: string) => Promise<T>;
 
+interface Config {
+  readonly compatibilityLevel?: string;
+  readonly normalize?: boolean;
+}
+
 /** Sends only the credentials in the URL or else `login`, never those of the selected cluster. */
 export function connectSource(text: string, login?: Credentials): Call {
   const url = URL.parse(text);
@@ -94,7 +99,7 @@ class Failures extends Map<string, string> {
 
 type VersionName = Pick<VersionView, "subject" | "version">;
 
-const keyOf = ({ subject, version }: VersionName): string => `${version}/${subject}`;
+export const keyOf = ({ subject, version }: VersionName): string => `${version}/${subject}`;
 
 /**
  * Returns each version after those that it references. It reads all of them every time, because a
@@ -164,9 +169,7 @@ async function copyLevels(
   const unchecked: (string | undefined)[] = [];
   const copy = async (subject?: string): Promise<void> => {
     const path = pathOf("config", subject);
-    const config = await ignoreNotFound(
-      read<{ compatibilityLevel?: string; normalize?: boolean }>(path),
-    );
+    const config = await ignoreNotFound(read<Config>(path));
     const { compatibilityLevel: compatibility, normalize } = config ?? {};
     if ((compatibility ?? normalize) !== undefined)
       await call("PUT", path, { compatibility, normalize });
@@ -188,9 +191,9 @@ async function copyLevels(
 export const topicOf = (subject: string): string => subject.replace(/-(key|value)$/, "");
 
 /**
- * Returns what the source may still change after a promotion (ADR 119): everything in the subjects of
- * mirrored topics, and nothing in those of promoted ones. Applications on both sides may use any other
- * subject, or a referenced version, so there it may only add.
+ * Returns what the source may change in a registry that has applications of its own (ADR 119): everything in
+ * the subjects of mirrored topics, and nothing in those of promoted ones. Applications on both sides may use
+ * any other subject, or a referenced version, so there it may only add.
  */
 async function selectOwned(
   call: Call,
@@ -205,13 +208,13 @@ async function selectOwned(
   const referenced = new Set<string>();
   const ignored = new Set<string>();
   for (const each of versions.toReversed()) {
-    const { subject, version, id, deleted, references = [] } = each;
+    const { subject, version, id, guid, deleted, references = [] } = each;
     const isReferenced = referenced.has(keyOf(each));
     if (!isDue(subject) && !isReferenced) continue;
     if (!isOwned(subject)) {
       const path = `${pathOf("subjects", subject, "versions", version)}?deleted=true`;
       const ours = await ignoreNotFound(call<VersionView>("GET", path));
-      const isSame = ours?.id === id;
+      const isSame = ours?.id === id && (guid ?? ours.guid) === ours.guid;
       if (isSame || (promoted.has(topicOf(subject)) && !isReferenced)) {
         if (!isSame || (deleted && !ours.deleted)) ignored.add(subject);
         continue;
@@ -221,7 +224,9 @@ async function selectOwned(
     for (const reference of references) referenced.add(keyOf(reference));
   }
   for (const subject of ignored)
-    printMessage(escapeControls(`not copying changes to "${subject}" after a promotion`));
+    printMessage(
+      escapeControls(`not copying changes to "${subject}", which the destination may use`),
+    );
   return { due: due.reverse(), isOwned };
 }
 
@@ -248,12 +253,7 @@ export async function importRegistry(
   const versions = await readVersions(read, listed, failures);
   const isChanged = !Bun.deepEquals(versions, previous?.versions);
   // The applications that have moved cannot register during an import.
-  const [before, now] = [previous?.versions ?? [], versions].map((all) =>
-    Map.groupBy(all, ({ subject }) => subject),
-  );
-  const isDue = (subject: string) =>
-    !Bun.deepEquals(before?.get(subject), now?.get(subject)) ||
-    previous?.failures.has(subject) === true;
+  const isDue = dueSince(previous, versions);
   const changed = versions.filter(({ subject }) => isDue(subject));
   if (!isChanged && changed.length === 0) return { versions, failures };
   const call = await connectRegistry(target);
@@ -261,7 +261,10 @@ export async function importRegistry(
   const { due, isOwned } = ownership?.promoted.size
     ? await selectOwned(call, versions, isDue, ownership)
     : { due: changed, isOwned: () => true };
-  await inImportMode(call, ownership ? reservationAbove(versions) : "", failures, async () => {
+  const reserved = ownership
+    ? reservationOf(versions, await idMaxOf(call), await idMaxOf(source))
+    : 0;
+  await inImportMode(call, reserved, failures, async () => {
     await writeVersions(call, due, failures);
     const subjects = listed.filter(isDue).filter(isOwned);
     await copyLevels(read, call, subjects, failures, !ownership?.promoted.size);
@@ -274,38 +277,113 @@ export async function importRegistry(
   return { versions, failures };
 }
 
+/** Returns a test for the subjects that have changed since `previous`, or that failed then. */
+function dueSince(previous: ImportResult | undefined, versions: readonly VersionView[]) {
+  const before = Map.groupBy(previous?.versions ?? [], ({ subject }) => subject);
+  const now = Map.groupBy(versions, ({ subject }) => subject);
+  return (subject: string): boolean =>
+    !Bun.deepEquals(before.get(subject), now.get(subject)) ||
+    previous?.failures.has(subject) === true;
+}
+
+/**
+ * Imports some of the versions of a Pyralog registry, and leaves the other subjects, the global level and the
+ * global mode alone. Clients can register meanwhile, so call `reserveIds` first.
+ */
+export async function importVersions(
+  target: ClusterTarget,
+  source: Call,
+  versions: readonly VersionView[],
+  previous: ImportResult | undefined,
+  findOwnership: () => Promise<Ownership>,
+): Promise<ImportResult> {
+  const failures = new Failures();
+  const isDue = dueSince(previous, versions);
+  const subjects = [...new Set(versions.map(({ subject }) => subject))].filter(isDue);
+  if (subjects.length === 0) return { versions, failures };
+  const call = withSubjectModes(await connectRegistry(target), failures);
+  const ownership = await findOwnership();
+  const { due, isOwned } = await selectOwned(call, versions, isDue, ownership);
+  await writeVersions(call, due, failures);
+  for (const subject of subjects.filter((each) => !ownership.promoted.has(topicOf(each))))
+    await failures.attempt(subject, async () => {
+      // A killed import leaves this mode behind.
+      const path = pathOf("mode", subject);
+      if ((await ignoreNotFound(modeOf(call, path))) === "IMPORT") await call("DELETE", path);
+      if (isOwned(subject) && !failures.has(subject))
+        await copyEffectiveLevel(source, call, subject);
+    });
+  return { versions, failures };
+}
+
+/** Returns a `Call` that repeats a subject's rejected write with only that subject in IMPORT mode. */
+function withSubjectModes(call: Call, failures: Failures): Call {
+  return async <T>(method: string, path: string, body?: object) => {
+    const send = () => call<T>(method, path, body);
+    try {
+      return await send();
+    } catch (error) {
+      const isRejected = error instanceof CommandError && error.code === CommandExit.rejected;
+      if (method === "GET" || !isRejected) throw error;
+      const [, , subject] = path.split("/");
+      return inImportMode(call, 0, failures, send, `/mode/${subject}`);
+    }
+  };
+}
+
+/** Gives the subject a level of its own if another one would apply to it here than in the source. */
+async function copyEffectiveLevel(source: Call, call: Call, subject: string): Promise<void> {
+  const path = pathOf("config", subject);
+  const read = async (registry: Call) => {
+    const config = await registry<Config>("GET", `${path}?defaultToGlobal=true`);
+    return { compatibility: config.compatibilityLevel, normalize: config.normalize ?? false };
+  };
+  const wanted = await read(source);
+  if (!Bun.deepEquals(wanted, await read(call))) await call("PUT", path, wanted);
+}
+
 export async function importOnce(target: ClusterTarget, url: string): Promise<void> {
   throwFailures((await importRegistry(target, connectSource(url))).failures);
 }
 
-/** Makes new schemas here get IDs far above those of a source that has no schema yet. */
-export async function reserveIds(target: ClusterTarget): Promise<void> {
+/** Makes new schemas here get IDs far from those of the source, which has these `versions`. */
+export async function reserveIds(
+  target: ClusterTarget,
+  source: Call,
+  versions: readonly VersionView[],
+): Promise<void> {
   const call = await connectRegistry(target);
-  await call("PUT", `/mode?force=true${reservationAbove([])}`, { mode: await modeOf(call) });
+  const ours = await idMaxOf(call);
+  const reserved = reservationOf(versions, ours, await idMaxOf(source));
+  if (reserved > (ours ?? 0))
+    await call("PUT", `/mode?force=true&reserveIds=${reserved}`, { mode: await modeOf(call) });
 }
 
-/** Leaves out the subjects that cannot be read. */
-export async function listVersions(call: Call): Promise<VersionView[]> {
+/** Returns the versions of all subjects, and a failure for each subject that cannot be read. */
+export async function readRegistry(call: Call): Promise<ImportResult> {
   const read = readerOf(call);
-  return readVersions(read, await read<string[]>("/subjects?deleted=true"), new Failures());
+  const failures = new Failures();
+  const subjects = await read<string[]>("/subjects?deleted=true");
+  return { versions: await readVersions(read, subjects, failures), failures };
 }
 
 /**
  * The way back: gives the registry behind `call` the versions that it lacks, with their IDs, and restores
- * the soft-deleted ones that the `returning` topics may use.
+ * the soft-deleted ones that the `returning` topics may use. `select` narrows the versions of this registry.
  */
 export async function exportMissing(
   target: ClusterTarget,
   call: Call,
   { promoted, mirrored }: Ownership,
   returning: ReadonlySet<string>,
+  select: (versions: readonly VersionView[]) => Promise<readonly VersionView[]>,
 ): Promise<void> {
   const own = await connectRegistry(target);
   const failures = new Failures();
   const readAll = async (read: Read) =>
     readVersions(read, await read<string[]>("/subjects?deleted=true"), failures);
   const known = new Map((await readAll(readerOf(call))).map((each) => [keyOf(each), each]));
-  const ours = await readAll(readerOf(own));
+  const ours = await select(await readAll(readerOf(own)));
   const mayUse = (topic: string) =>
     returning.has(topic) || (returning.size > 0 && !promoted.has(topic) && !mirrored.has(topic));
   const missing = ours.filter((each) => {
@@ -315,42 +393,70 @@ export async function exportMissing(
   });
   // The old registry continues after the imported IDs, so the applications that stay need a new range.
   // A command that was killed after its last version has yet to restore the modes.
-  if (missing.length > 0 || (await modeOf(own)) === "IMPORT")
-    await inImportMode(own, reservationAbove(missing), failures, () =>
-      inImportMode(call, "", failures, () => writeVersions(call, missing, failures)),
+  if (missing.length > 0 || (await modeOf(own)) === "IMPORT") {
+    const reserved = reservationOf(missing, await idMaxOf(own), await idMaxOf(call));
+    await inImportMode(own, reserved, failures, () =>
+      inImportMode(call, 0, failures, () => writeVersions(call, missing, failures)),
     );
+  }
   throwFailures(failures, "resolve that in the old registry, and repeat the command");
 }
 
-const modeOf = async (call: Call) => (await call<{ mode: string }>("GET", "/mode")).mode;
+const globalModePath = "/mode";
 
-/** Keeps clients from taking an ID that is still to be imported. A first Ctrl-C restores the mode. */
-async function inImportMode(
+async function modeOf(call: Call, path = globalModePath): Promise<string> {
+  return (await call<{ mode: string }>("GET", path)).mode;
+}
+
+/**
+ * Keeps clients from taking an ID that is still to be imported. A first Ctrl-C restores the mode. `path` is
+ * that of the global mode or of a subject's, and `reserved` is 0 or the ID above which new schemas continue.
+ */
+async function inImportMode<T>(
   call: Call,
-  query: string,
+  reserved: number,
   { interruption }: Failures,
-  write: () => Promise<void>,
-): Promise<void> {
-  const mode = await modeOf(call);
+  write: () => Promise<T>,
+  path = globalModePath,
+): Promise<T> {
+  const mode = await ignoreNotFound(modeOf(call, path));
   const error = new CommandError(CommandExit.failed, "interrupted", "repeat the command");
   const interrupt = () => interruption.abort(error);
   using cleanup = new DisposableStack();
   process.once("SIGINT", interrupt).once("SIGTERM", interrupt);
   cleanup.defer(() => process.off("SIGINT", interrupt).off("SIGTERM", interrupt));
-  await call("PUT", `/mode?force=true${query}`, { mode: "IMPORT" });
-  try {
-    await write();
-  } finally {
+  const reservation = reserved > 0 ? `&reserveIds=${reserved}` : "";
+  await call("PUT", `${path}?force=true${reservation}`, { mode: "IMPORT" });
+  const result = await write().finally(() => {
     // IMPORT is what a killed import leaves behind.
-    await call("PUT", "/mode", { mode: mode === "IMPORT" ? "READWRITE" : mode });
-  }
+    if (mode !== null && mode !== "IMPORT") return call("PUT", path, { mode });
+    if (path === globalModePath) return call("PUT", path, { mode: "READWRITE" });
+    return ignoreNotFound(call("DELETE", path));
+  });
   interruption.signal.throwIfAborted();
+  return result;
 }
 
-function reservationAbove(versions: readonly VersionView[]): string {
-  const idMax = versions.reduce((max, { id }) => Math.max(max, id), 0);
-  const reserved = (Math.round(idMax / reservedIdsStep) + 1) * reservedIdsStep;
-  return `&reserveIds=${Math.min(reservedIdsMax, reserved)}`;
+/** The highest ID that a registry has used or reserved. Undefined if it does not report that. */
+export async function idMaxOf(call: Call): Promise<number | undefined> {
+  try {
+    return (await call<{ idMax?: number }>("GET", "/mode?idMax=true")).idMax;
+  } catch (error) {
+    // Not every registry has modes.
+    if (error instanceof CommandError && error.code !== CommandExit.unreachable) return undefined;
+    throw error;
+  }
+}
+
+/**
+ * Returns the ID above which our new schemas continue: far above the other registry's `versions`, and far from
+ * its next ID. That may stay above ours, because two mirrors in opposite directions would outbid each other.
+ */
+function reservationOf(versions: readonly VersionView[], ourIdMax = 0, theirIdMax = 0): number {
+  const farAbove = (id: number) => (Math.round(id / reservedIdsStep) + 1) * reservedIdsStep;
+  const reserved = farAbove(versions.reduce((max, { id }) => Math.max(max, id), 0));
+  const isNear = Math.abs(Math.max(reserved, ourIdMax) - theirIdMax) < reservedIdsStep / 2;
+  return Math.min(reservedIdsMax, isNear ? farAbove(theirIdMax) : reserved);
 }
 
 function readerOf(call: Call): Read {

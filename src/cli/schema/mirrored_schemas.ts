@@ -1,6 +1,7 @@
 // The schemas of mirrored records: which registry the commands copy, and what they do about an ID that the
 // destination lacks or has given to another schema (ADR 387).
 
+import type { VersionView } from "../../api/http/app.ts";
 import type { TopicMetadata } from "../../client/client.ts";
 import * as mirror from "../../mirror/mirror.ts";
 import { plural } from "../../text/plural.ts";
@@ -13,21 +14,25 @@ import { type Call, connectRegistry, ignoreNotFound, pathOf } from "./connection
 import {
   connectSource,
   exportMissing,
+  idMaxOf,
   type ImportResult,
   importRegistry,
-  listVersions,
+  importVersions,
+  readRegistry,
   reserveIds,
   throwFailures,
   topicOf,
 } from "./import.ts";
+import { UsedSchemas, type Uses } from "./used_schemas.ts";
 
 interface Flags extends ClusterTarget {
-  /** A registry's URL, or false with --no-schemas. By default, that of a Pyralog source is copied. */
+  /** A registry's URL, or false with --no-schemas. By default, the topics' schemas of a Pyralog source are copied. */
   readonly schemas?: string | false;
 }
 
 /** How often a running mirror reads the whole registry although it has seen no change. */
 const refreshMs = 30_000;
+const absentIdsMax = 100_000;
 const addFlag =
   "add --schemas URL to copy the registry, or --no-schemas if the applications keep their registry";
 
@@ -37,97 +42,172 @@ export class MirroredSchemas {
   /** The source's. */
   readonly #profile: Profile | null;
   #imported: ImportResult | undefined;
-  #hasReserved = false;
+  /** Keeps the samples of a running mirror. */
+  readonly #used: UsedSchemas;
+  /** Sampled IDs that the source's registry does not have. */
+  readonly #absentIds = new Set<number>();
   /** The last copy of a running mirror, with the end that the registry's topic had before it. */
-  #last: { end: number | null; at: number; failures: Promise<ImportResult["failures"]> } | null =
-    null;
+  #last: {
+    end: number | null;
+    at: number;
+    topics: ReadonlySet<string>;
+    problems: Promise<mirror.SchemaProblems>;
+  } | null = null;
 
   constructor(flags: Flags, clusters: mirror.Clusters, profile: Profile | null) {
     this.#flags = flags;
     this.#clusters = clusters;
     this.#profile = profile;
+    this.#used = new UsedSchemas(clusters.source);
   }
 
-  /** For a running mirror, which calls it often. Returns a message for each subject that failed. */
-  async copyIfDue(): Promise<ImportResult["failures"]> {
+  /** For a running mirror, which calls it often with the names of its topics. */
+  async copyIfDue(topics: ReadonlySet<string>): Promise<mirror.SchemaProblems> {
     const end = await mirror.schemasEndOf(this.#clusters.source).catch(() => null);
     const at = performance.now();
-    if (this.#last?.end !== end || at - this.#last.at >= refreshMs)
-      this.#last = { end, at, failures: this.#copy(end) };
-    return this.#last.failures;
+    const last = this.#last;
+    if (last?.end === end && at - last.at < refreshMs && topics.isSubsetOf(last.topics))
+      return last.problems;
+    this.#last = { end, at, topics, problems: this.#copy(end, topics) };
+    return this.#last.problems;
   }
 
-  async #copy(end: number | null): Promise<ImportResult["failures"]> {
+  async #copy(end: number | null, topics: ReadonlySet<string>): Promise<mirror.SchemaProblems> {
+    const none: mirror.SchemaProblems = { failures: new Map(), conflicts: new Map() };
     const source = await this.#connect();
     if (source === null) {
-      if (!end || !(await this.#isPyralog())) return new Map();
+      if (!end || !(await this.#isPyralog())) return none;
       throw new Error(`no node of the source has a reachable HTTP listener; ${addFlag}`);
     }
-    const isDefault = this.#flags.schemas === undefined;
-    if (isDefault && (await source<string[]>("GET", "/subjects?deleted=true")).length === 0) {
-      // A failover must not give another schema the ID of one that is registered a moment before it. A
-      // mirror that lacks the right to prevent that reports it once the source has a schema.
-      if (!this.#hasReserved)
-        this.#hasReserved = await reserveIds(this.#flags).then(
-          () => true,
-          () => false,
-        );
-      return new Map();
+    // The copy itself reports a partition that cannot be sampled.
+    const findUses = (all: readonly VersionView[]) => this.#used.find(all, topics, () => {});
+    if (this.#flags.schemas !== undefined) {
+      const { versions, failures } = await this.#importAll(source);
+      if (failures.size === 0) return none;
+      return { failures, conflicts: await this.#findConflicts(await findUses(versions), topics) };
     }
-    this.#imported = await this.#import(source);
-    return this.#imported.failures;
+    const registry = await readRegistry(source);
+    const uses = (await idMaxOf(source)) === 0 ? null : await findUses(registry.versions);
+    const failures = await this.#importUsed(source, registry, uses?.used ?? [], topics);
+    if (uses === null) return none;
+    const conflicts = await this.#findConflicts(uses, topics);
+    for (const [topic, id] of await this.#findHidden(source, uses)) {
+      const message = `${describeHidden([topic, id])}; ${rightsAdvice}`;
+      const ours = await findSchema(await connectRegistry(this.#flags), id);
+      // An ID that the destination has may belong to another schema.
+      (ours === null ? failures : conflicts).set(topic, message);
+    }
+    return { failures, conflicts };
   }
 
-  #import(source: Call): Promise<ImportResult> {
+  async #importAll(source: Call): Promise<ImportResult> {
     const findOwnership = () => mirror.findOwnership(this.#clusters);
-    return importRegistry(this.#flags, source, this.#imported, findOwnership);
+    this.#imported = await importRegistry(this.#flags, source, this.#imported, findOwnership);
+    return this.#imported;
+  }
+
+  /** Returns a message for each subject that the topics need, and that is not copied in full. */
+  async #importUsed(
+    source: Call,
+    registry: ImportResult,
+    used: readonly VersionView[],
+    topics: ReadonlySet<string>,
+  ): Promise<Map<string, string>> {
+    // A failover must not give another schema the ID of one that is registered a moment before it. A mirror
+    // that lacks the right to prevent that reports it once its topics have a schema.
+    await reserveIds(this.#flags, source, registry.versions).catch((error: unknown) => {
+      if (used.length > 0) throw error;
+    });
+    const findOwnership = () => mirror.findOwnership(this.#clusters);
+    this.#imported = await importVersions(this.#flags, source, used, this.#imported, findOwnership);
+    const unread = registry.failures.entries().filter(([subject]) => topics.has(topicOf(subject)));
+    return new Map([...unread, ...this.#imported.failures]);
+  }
+
+  /** Returns a message for each topic with an ID that belongs to another schema in the destination. */
+  async #findConflicts({ used, usedBy }: Uses<VersionView>, topics: ReadonlySet<string>) {
+    const { conflicts } = await this.#compare(used);
+    const byTopic = new Map<string, string>();
+    for (const topic of conflicts.size > 0 ? topics : []) {
+      const [message] = usedBy(topic).flatMap(({ id }) => conflicts.get(id) ?? []);
+      if (message !== undefined) byTopic.set(topic, `${message}; ${conflictAdvice}`);
+    }
+    return byTopic;
+  }
+
+  /** Returns, by topic, a sampled ID that the source's registry has but does not show to this user. */
+  async #findHidden(source: Call, { unlisted }: Uses<unknown>): Promise<Map<string, number>> {
+    const hidden = new Map<string, number>();
+    if (this.#absentIds.size >= absentIdsMax) this.#absentIds.clear();
+    await mirror.forEachConcurrently(unlisted, async ([topic, ids]) => {
+      for (const id of ids.filter((each) => !this.#absentIds.has(each)))
+        try {
+          if ((await findSchema(source, id)) === null) this.#absentIds.add(id);
+        } catch (error) {
+          if (!(error instanceof CommandError) || error.code !== CommandExit.rejected) throw error;
+          hidden.set(topic, id);
+        }
+    });
+    return hidden;
   }
 
   /** Returns what keeps the records of these topics from decoding in the destination. Changes nothing. */
   async check(topics: readonly TopicMetadata[]): Promise<mirror.Finding[]> {
+    const level = this.#flags.schemas === false ? "warning" : "error";
     try {
       const source = await this.#connect();
-      const { used, unknown } = await this.#findUsed(source, topics);
+      const registry = source && (await readRegistry(source));
+      const all = registry?.versions ?? (await mirror.readSchemasTopic(this.#clusters.source));
+      const { used, hidden, unknown } = await this.#findUsed(source, all ?? [], topics);
       const { conflicts, missing } = await this.#compare(used);
-      const isOff = this.#flags.schemas === false;
+      const uncopied = source === null ? missing.map((message) => `${message}; ${addFlag}`) : [];
       return [
-        ...conflicts.map((message) => findingOf(isOff ? "warning" : "error", message)),
-        ...(source === null ? [...missing, ...unknown] : []).map((message) =>
-          findingOf("warning", `${message}; ${addFlag}`),
-        ),
+        ...[...conflicts.values()].sort().map((message) => findingOf(level, message)),
+        ...hidden.map((message) => findingOf(level, `${message}; ${rightsAdvice}`)),
+        ...[...uncopied, ...unknown].map((message) => findingOf("warning", message)),
       ];
     } catch (error) {
-      const message = `cannot compare the schemas: ${mirror.messageOf(error)}`;
-      return [findingOf(this.#flags.schemas === false ? "warning" : "error", message)];
+      return [findingOf(level, `cannot compare the schemas: ${mirror.messageOf(error)}`)];
     }
   }
 
   /** Runs once the source has stopped. Throws unless the records of these topics will decode. */
   async copyForPromotion(topics: readonly TopicMetadata[]): Promise<void> {
-    const { schemas } = this.#flags;
     const warn = (message: string) => printMessage(escapeControls(`warning: ${message}`));
-    if (schemas === false) {
+    const refuse = (messages: readonly string[], advice: string) => {
+      if (messages.length === 0) return;
+      const message = `nothing was promoted: ${messages.join("\n")}`;
+      throw new CommandError(CommandExit.failed, message, advice);
+    };
+    if (this.#flags.schemas === false) {
       for (const { message } of await this.check(topics)) warn(message);
       return;
     }
-    const source = await this.#connect();
-    const { used, unknown } = await this.#findUsed(source, topics);
-    for (const message of unknown) warn(`${message}; ${addFlag}`);
-    if (source !== null && (schemas !== undefined || used.length > 0)) {
-      const subjects = new Set(used.map(({ subject }) => subject));
-      const { failures } = await this.#import(source);
-      const isNeeded = ([subject]: [string, string]) =>
-        schemas !== undefined || subjects.has(subject);
-      throwFailures(new Map(failures.entries().filter(isNeeded)), conflictAdvice);
-    }
+    const { used, hidden, unknown } = await this.#copyOnce(topics);
+    unknown.forEach(warn);
+    refuse(hidden, rightsAdvice);
     const { conflicts, missing } = await this.#compare(used);
-    if (conflicts.length + missing.length === 0) return;
-    const message = `nothing was promoted: ${[...conflicts, ...missing].join("\n")}`;
-    throw new CommandError(
-      CommandExit.failed,
-      message,
-      conflicts.length > 0 ? conflictAdvice : addFlag,
-    );
+    refuse([...conflicts.values()].sort(), conflictAdvice);
+    refuse(missing, addFlag);
+  }
+
+  /** Throws if a subject fails. Without a registry to copy, it only finds the schemas in the source's topic. */
+  async #copyOnce(topics: readonly TopicMetadata[]) {
+    const source = await this.#connect();
+    if (source === null) {
+      const all = await mirror.readSchemasTopic(this.#clusters.source);
+      return this.#findUsed(null, all ?? [], topics);
+    }
+    if (this.#flags.schemas !== undefined) {
+      const { versions, failures } = await this.#importAll(source);
+      throwFailures(failures, conflictAdvice);
+      return this.#findUsed(source, versions, topics);
+    }
+    const registry = await readRegistry(source);
+    const found = await this.#findUsed(source, registry.versions, topics);
+    const failures = await this.#importUsed(source, registry, found.used, namesOf(topics));
+    throwFailures(failures, conflictAdvice);
+    return found;
   }
 
   /** Gives the source the schemas that were registered since the promotion of the `returning` topics. */
@@ -140,6 +220,10 @@ export class MirroredSchemas {
         source,
         await mirror.findOwnership(this.#clusters),
         returning,
+        async (versions) =>
+          this.#flags.schemas === undefined
+            ? (await new UsedSchemas(this.#clusters.destination).find(versions, returning)).used
+            : versions,
       );
     printMessage(
       "warning: schemas that were registered since the promotion stay behind, and consumers cannot decode records that use them; add --schemas to copy them",
@@ -172,44 +256,40 @@ export class MirroredSchemas {
   }
 
   /**
-   * `used` has the source's schemas that the topics may need. If the source's schemas cannot be read,
-   * `unknown` names the topics whose records look as if they had one.
+   * Takes a new sample. `hidden` has a message for each topic with a schema that the source's registry does not
+   * show to this user, and `unknown` for each other topic with what looks like an ID that `all` lacks.
    */
-  async #findUsed(registry: Call | null, topics: readonly TopicMetadata[]) {
-    const { source } = this.#clusters;
-    const all =
-      registry === null ? await mirror.readSchemasTopic(source) : await listVersions(registry);
-    const sampled =
-      all?.length === 0
-        ? new Map<string, Set<number>>()
-        : await mirror.sampleSchemaIds(source, topics);
-    if (all === null) {
-      const describe = ([topic, [id]]: [string, Set<number>]) =>
-        `records of ${topic} seem to have schema ID ${id}, which may mean something else in the destination`;
-      return { used: [], unknown: Array.from(sampled, describe) };
-    }
-    const names = new Set(topics.map(({ name }) => name));
-    const ids = new Set(sampled.values().flatMap((each) => each));
-    const others = new Set((await source.topics(() => true)).topics.keys());
-    // A subject that is named after a record type can serve any topic that uses schemas.
-    const isUsed = ({ subject, id }: mirror.NamedSchema) =>
-      names.has(topicOf(subject)) || ids.has(id) || (ids.size > 0 && !others.has(topicOf(subject)));
-    return { used: all.filter(isUsed), unknown: [] };
+  async #findUsed<T extends mirror.NamedSchema>(
+    source: Call | null,
+    all: readonly T[],
+    topics: readonly TopicMetadata[],
+  ) {
+    const uses = await new UsedSchemas(this.#clusters.source).find(all, namesOf(topics));
+    const hidden =
+      source === null ? new Map<string, number>() : await this.#findHidden(source, uses);
+    const unknown = [...uses.unlisted]
+      .filter(([topic]) => !hidden.has(topic))
+      .map(
+        ([topic, [id]]) =>
+          `records of ${topic} seem to have schema ID ${id}, which may mean something else in the destination; ${source === null ? addFlag : "the source's registry lacks that ID"}`,
+      );
+    return { used: uses.used, hidden: Array.from(hidden, describeHidden), unknown };
   }
 
   /** Returns a message for each ID that has another schema in the destination, and one for those that it lacks. */
   async #compare(used: readonly mirror.NamedSchema[]) {
-    const conflicts: string[] = [];
+    const conflicts = new Map<number, string>();
     const lacking: mirror.NamedSchema[] = [];
     if (used.length === 0) return { conflicts, missing: [] };
     const call = await connectRegistry(this.#flags);
     const byId = new Map(used.map((each) => [each.id, each]));
     await mirror.forEachConcurrently(byId.values(), async (theirs) => {
       const { id, subject } = theirs;
-      const ours = await ignoreNotFound(call<Content>("GET", pathOf("schemas", "ids", id)));
+      const ours = await findSchema(call, id);
       if (ours === null) lacking.push(theirs);
       else if (!isSame(ours, theirs))
-        conflicts.push(
+        conflicts.set(
+          id,
           `schema ID ${id} of "${subject}" belongs to another schema in the destination`,
         );
     });
@@ -219,14 +299,27 @@ export class MirroredSchemas {
         ({ subject }) =>
           `the destination lacks ${plural(lacking.length, "schema")} of the source, such as one of "${subject}"`,
       );
-    return { conflicts: conflicts.sort(), missing };
+    return { conflicts, missing };
   }
 }
 
 const conflictAdvice =
   "free those IDs in the destination's registry, or add --no-schemas if the applications keep the source's registry";
 
-type Content = Omit<mirror.NamedSchema, "subject" | "id">;
+const rightsAdvice =
+  "give the source's user Describe on that subject, or add --no-schemas if the applications keep the source's registry";
+
+const namesOf = (topics: readonly TopicMetadata[]) => new Set(topics.map(({ name }) => name));
+
+function describeHidden([topic, id]: readonly [string, number]): string {
+  return `records of ${topic} have schema ID ${id}, whose subject the source's user cannot read`;
+}
+
+type Content = Omit<mirror.NamedSchema, "subject" | "version" | "id">;
+
+function findSchema(registry: Call, id: number): Promise<Content | null> {
+  return ignoreNotFound(registry<Content>("GET", pathOf("schemas", "ids", id)));
+}
 
 /** Registries differ in their GUIDs, and in how they lay out a schema's text. */
 function isSame(a: Content, b: Content): boolean {

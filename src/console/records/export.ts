@@ -7,7 +7,7 @@ import { formatExportLine } from "../../text/export_line.ts";
 import { bytesOf, type LogRecord, type Payload } from "./record.ts";
 import { searchPage } from "./scan.ts";
 import { hasStatus, request } from "../api/request.ts";
-import { ExportedSchemas } from "../../contracts/log/exported_schemas.ts";
+import { ExportedSchemas, type RegisteredSchema } from "../../contracts/log/exported_schemas.ts";
 
 const idOf = ({ partition, offset }: LogRecord) => `${partition}:${offset}`;
 
@@ -33,7 +33,7 @@ export async function exportLines(
   records: readonly LogRecord[],
 ): Promise<string[]> {
   const lines = new Map<string, string>();
-  const schemas = new ExportedSchemas();
+  const schemas = new ExportedSchemas(topic);
   for (const list of rangeListsOf(records))
     for (let ranges: string | null = formatRanges(list); ranges !== null;) {
       const body = {
@@ -44,7 +44,8 @@ export async function exportLines(
         isolation: "read_uncommitted",
       } as const;
       const { page, records: found } = await searchPage(topic, body, null);
-      for (const id of schemas.newIdsOf(found.map(contentsOf))) schemas.set(id, await guidOf(id));
+      for (const id of schemas.newIdsOf(found.map(contentsOf)))
+        schemas.set(id, await findSchema(id));
       for (const record of found)
         lines.set(idOf(record), lineOf(topic, partitionCount, record, schemas));
       ranges = page.next;
@@ -53,9 +54,13 @@ export async function exportLines(
 }
 
 /** A user may be allowed to read a record, but not its schema. */
-async function guidOf(id: number): Promise<string | null> {
+async function findSchema(id: number): Promise<RegisteredSchema | null> {
+  const params = { id: `${id}` };
   try {
-    return (await request("GET /registry/schemas/ids/:id", { params: { id: `${id}` } })).guid;
+    const { guid } = await request("GET /registry/schemas/ids/:id", { params });
+    const query = { deleted: "true" };
+    const subjects = await request("GET /registry/schemas/ids/:id/subjects", { params, query });
+    return { guid, subjects };
   } catch (error) {
     if (hasStatus(error, 404) || hasStatus(error, 403)) return null;
     throw error;

@@ -8,30 +8,41 @@ type Contents = Parameters<typeof schemaIdsOf>[0];
 /** Binary data can look like any number of IDs, which are not all looked up. */
 const unknownIdsMax = 200;
 
+export interface RegisteredSchema {
+  readonly guid: string;
+  readonly subjects: readonly string[];
+}
+
 export class ExportedSchemas {
+  readonly #topic: string;
   /** Null for an ID that the registry lacks. */
-  readonly #guids = new Map<number, string | null>();
+  readonly #schemas = new Map<number, RegisteredSchema | null>();
   readonly #unknownCounts: Record<RecordPart, number> = { key: 0, value: 0 };
 
-  /** Yields each ID that is new. The caller passes its GUID to `set` before it continues. */
+  constructor(topic: string) {
+    this.#topic = topic;
+  }
+
+  /** Yields each ID that is new. The caller passes its schema to `set` before it continues. */
   *newIdsOf(records: readonly Contents[]): Generator<number> {
-    for (const [part, id] of records.flatMap(schemaIdsOf)) {
-      if (this.#guids.has(id) || this.#unknownCounts[part] >= unknownIdsMax) continue;
+    for (const { part, id } of records.flatMap(schemaIdsOf)) {
+      if (this.#schemas.has(id) || this.#unknownCounts[part] >= unknownIdsMax) continue;
       yield id;
-      if (this.#guids.get(id) === null) this.#unknownCounts[part] += 1;
+      if (this.#schemas.get(id) === null) this.#unknownCounts[part] += 1;
     }
   }
 
-  set(id: number, guid: string | null): void {
-    this.#guids.set(id, guid);
+  set(id: number, schema: RegisteredSchema | null): void {
+    this.#schemas.set(id, schema);
   }
 
   /** Returns the fields `keySchemaGuid` and `valueSchemaGuid` of the record's line, where they apply. */
   fieldsOf(record: Contents): Record<string, string> {
     const fields: Record<string, string> = {};
-    for (const [part, id] of this.#guids.size === 0 ? [] : schemaIdsOf(record)) {
-      const guid = this.#guids.get(id);
-      if (guid) fields[`${part}SchemaGuid`] = guid;
+    for (const { part, id, canBeLong } of this.#schemas.size === 0 ? [] : schemaIdsOf(record)) {
+      const schema = this.#schemas.get(id);
+      if (schema && (!canBeLong || schema.subjects.includes(`${this.#topic}-${part}`)))
+        fields[`${part}SchemaGuid`] = schema.guid;
     }
     return fields;
   }

@@ -3,6 +3,7 @@
 // With a schema header, the frame is the header's value followed by the key or value.
 
 const idPrefixBytes = 5;
+const longBytes = 8;
 export const guidPrefixBytes = 17;
 /** Stands for the schema ID of bytes that are not framed. */
 export const noSchemaId = -1;
@@ -50,18 +51,25 @@ export function frameOf(
   return schemaIdOf(header) === noSchemaId ? null : Buffer.concat([header, bytes]);
 }
 
+interface FoundSchemaId {
+  readonly part: RecordPart;
+  readonly id: number;
+  /** The part has the size of a 64-bit number, which looks like an ID if it is from 2^24 to 2^56. */
+  readonly canBeLong: boolean;
+}
+
 /**
  * Returns the parts of a record that start with a schema ID, or have one in a header. A GUID is left out,
  * because it means the same in every registry. Binary data can look like an ID too.
  */
-export function schemaIdsOf(record: Parameters<typeof frameOf>[0]): [RecordPart, number][] {
-  const ids: [RecordPart, number][] = [];
+export function schemaIdsOf(record: Parameters<typeof frameOf>[0]): FoundSchemaId[] {
+  const ids: FoundSchemaId[] = [];
   for (const part of ["key", "value"] as const) {
     const bytes = record[part];
     if (bytes === null) continue;
     const frame = record.headers.findLast(({ key }) => key === schemaHeaders[part])?.value ?? bytes;
     const id = idAt(frame, 0, frame.length);
-    if (id > 0) ids.push([part, id]);
+    if (id > 0) ids.push({ part, id, canBeLong: frame === bytes && bytes.length === longBytes });
   }
   return ids;
 }

@@ -10,6 +10,7 @@ const report: MirrorReport = {
   lag: 3,
   remainingMs: null,
   stoppedPartitions: 0,
+  hasSchemaConflict: false,
   isWarning: false,
   error: null,
 };

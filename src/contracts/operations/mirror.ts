@@ -58,6 +58,8 @@ export interface MirrorReport {
   /** Estimated from the last minute. Null unless the lag is shrinking. */
   readonly remainingMs: number | null;
   readonly stoppedPartitions: number;
+  /** `error` names a schema ID of the topic that may mean something else in the destination. */
+  readonly hasSchemaConflict: boolean;
   /** `error` is about the mirror, and does not make this topic fail. */
   readonly isWarning: boolean;
   /** Why the first stopped or failing partition, or a schema, is not copied. The last field of the JSON. */
@@ -110,6 +112,7 @@ export function parseMirrorReport(text: string | null | undefined): MirrorReport
     lag,
     remainingMs: isCount(remainingMs) ? remainingMs : null,
     stoppedPartitions,
+    hasSchemaConflict: parsed.hasSchemaConflict === true,
     isWarning: parsed.isWarning === true,
     error: typeof error === "string" ? error : null,
   };

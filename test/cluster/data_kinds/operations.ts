@@ -145,12 +145,14 @@ async function mirror(nodes: Nodes, site: Site, isCopied?: (other: Node) => Prom
     });
     for (const queue of site.queues)
       await until(`${queue} is configured`, () => isConfigured(queue));
-    // A mirror that is killed while it imports leaves the registry in that mode.
-    const subjects: string[] = await call(main.server, "GET /subjects");
+    // A mirror that is killed while it imports a subject leaves it in that mode.
+    const subjects: string[] = await call(main.server, `GET /subjects?subjectPrefix=${site.log}-`);
     await until("the mirror has copied the schemas", async () => {
       const copied: string[] = await call(other.server, "GET /subjects");
-      const { mode } = await call(other.server, "GET /mode");
-      return subjects.every((each) => copied.includes(each)) && mode === "READWRITE";
+      const modes = await Promise.all(
+        subjects.map((each) => call(other.server, `GET /mode/${each}`)),
+      );
+      return subjects.every((each, i) => copied.includes(each) && modes[i].mode !== "IMPORT");
     });
     await until("the mirror has copied the groups", () => isCopied?.(other) ?? true);
   } finally {

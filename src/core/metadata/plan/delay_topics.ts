@@ -13,9 +13,9 @@ import type { ClusterImage } from "../image/image.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 
-/** A new leader reads the whole log, so delivered records and their tombstones must leave it soon. */
+/** Delivered records leave the log soon. Their tombstones stay for a mirror that waits for the target (ADR 388). */
 const defaultConfigs: ReadonlyMap<string, string> = new Map([
-  ["delete.retention.ms", "3600000"],
+  ["delete.retention.ms", "86400000"],
   ["max.compaction.lag.ms", "86400000"],
   ["min.compaction.lag.ms", "0"],
   ["segment.bytes", "67108864"],

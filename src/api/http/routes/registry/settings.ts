@@ -36,6 +36,13 @@ const configView = openModel("RegistryConfig", {
 const modeBody = openModel("RegistryMode", {
   mode: Type.String({ description: modes.join(", "), examples: ["READWRITE"] }),
 });
+const globalModeView = openModel("RegistryGlobalMode", {
+  ...modeBody.properties,
+  idMax: Type.Optional(Type.Integer({ description: "New schemas get higher IDs than this." })),
+});
+const idMaxQuery = openObject({
+  idMax: parameter("true adds the highest ID that is used or reserved. Not in Confluent's API."),
+});
 const fallbackQuery = openObject({
   defaultToGlobal: parameter("true falls back to the global setting."),
 });
@@ -102,6 +109,12 @@ async function getMode(session: Session, subject: string | null, canFallBack: bo
     RegistryCode.noSubjectMode,
     `Subject '${subject}' does not have subject-level mode configured.`,
   );
+}
+
+async function getGlobalMode(session: Session, hasIdMax: boolean) {
+  const view = await getMode(session, null, true);
+  if (!hasIdMax) return view;
+  return { ...view, idMax: await (await loadRegistry(session.gateway)).idMax() };
 }
 
 /** A deletion responds with the previous mode. */
@@ -195,16 +208,15 @@ export function settingRoutes(gateway: Gateway) {
         parse: "none",
       },
     )
-    .get(
-      "/mode",
-      async ({ session }) => getMode(session, null, true),
-      documented(
+    .get("/mode", async ({ session, query }) => getGlobalMode(session, isTrue(query.idMax)), {
+      ...documented(
         "getGlobalMode",
         "Get the global mode",
         "This mode applies to every subject that has none of its own.",
-        modeBody,
+        globalModeView,
       ),
-    )
+      query: idMaxQuery,
+    })
     .put(
       "/mode",
       async ({ session, body, query }) =>
