@@ -18,6 +18,7 @@ import {
   scaleToLimit,
   trackedKeysMaxOf,
 } from "../../limits/memory_plan.ts";
+import { targetOf } from "../../contracts/log/delays.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import {
   type AuditEvent,
@@ -110,10 +111,13 @@ export class AuditLog {
     if (period !== this.#accessPeriod || this.#accesses.size >= this.#committersMax)
       this.#accesses.clear();
     this.#accessPeriod = period;
-    const key = keyIdOf(JSON.stringify([event, caller.principal, fields["topic"]]));
+    // As for the ACLs, a delay topic is a part of its target.
+    const name = String(fields["topic"]);
+    const topic = targetOf(name) ?? name;
+    const key = keyIdOf(JSON.stringify([event, caller.principal, topic]));
     if (this.#accesses.has(key)) return;
     this.#accesses.add(key);
-    this.#write(event, caller, fields);
+    this.#write(event, caller, { ...fields, topic });
   }
 
   /**

@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { connect } from "node:net";
+import { Session } from "../../compat/differential/session.ts";
 import { cli } from "../../harness/process/cli.ts";
 import { basic } from "../../harness/servers/secured.ts";
 import { Server } from "../../harness/servers/server.ts";
@@ -115,6 +116,32 @@ test("audit: with a setting, each user's reads and writes of a topic are recorde
       "User:bob topic-read t",
     ]);
   } finally {
+    await server.dispose();
+  }
+});
+
+test("audit: a delayed send and a replica's fetch are recorded under the topic's name", async () => {
+  const { server, base } = await startHttp({ node: { "security.audit_topic_access": true } });
+  const session = new Session({ name: "pyralog", address: server.address });
+  const topicsOf = (event: string) =>
+    server
+      .log()
+      .split("\n")
+      .filter((line) => line.includes(`"${event}"`))
+      .map((line) => JSON.parse(line).topic);
+  try {
+    await send(
+      `${base()}/v1/topics/orders/records?delayMs=3600000`,
+      "POST",
+      { value: 1 },
+      jsonType,
+    );
+    const topics = [{ topic: "orders", partitions: [{ partition: 0, fetchOffset: 0 }] }];
+    await session.query("Fetch", 11, { replicaId: 7, topics });
+    await until("the fetch is logged", () => topicsOf("topic-read").length > 0);
+    expect([topicsOf("topic-write"), topicsOf("topic-read")]).toEqual([["orders"], ["orders"]]);
+  } finally {
+    session.close();
     await server.dispose();
   }
 });

@@ -135,6 +135,11 @@ export class Access {
     return true;
   }
 
+  /** Records a read that a permission on the cluster has allowed, in place of one on the topic. */
+  auditRead(call: Call, topic: string): void {
+    if (this.#auditsTopics) this.#auditUse(call, ["Read", "Topic", topic]);
+  }
+
   /** A name that no topic has is left out, so that a client cannot fill the log with such names. */
   #auditUse(call: Call, [operation, type, topic]: Action): void {
     const { api, usesRecords } = this.ruleOf(call);

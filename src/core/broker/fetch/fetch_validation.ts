@@ -32,10 +32,10 @@ export function isDenied(
   const { access } = broker;
   const name = part.id === noTopicId ? part.name : topic?.name;
   if (name === undefined) return false;
-  return (
-    (isFromReplica(call) ? access.check(call, "Cluster") : access.check(call, "Topic", name)) !==
-    null
-  );
+  if (!isFromReplica(call)) return access.check(call, "Topic", name) !== null;
+  if (access.check(call, "Cluster") !== null) return true;
+  access.auditRead(call, name);
+  return false;
 }
 
 function topicOf(broker: ValidationHost, { id, name }: FetchPartition) {
