@@ -30,7 +30,7 @@ import {
   loadParser,
   type Location,
 } from "./lines.ts";
-import { parseCompression } from "./produce.ts";
+import { parseCompression, requireWritable } from "./produce.ts";
 import { progress } from "./progress.ts";
 import { connectRegistry, guidLookup, ignoreNotFound, pathOf } from "./schema/connection.ts";
 import { printMessage } from "./terminal.ts";
@@ -40,6 +40,7 @@ export interface ImportOptions {
   readonly compression: string;
   readonly keepPartitions?: boolean;
   readonly byKey?: boolean;
+  readonly force?: boolean;
   /** False with --no-schema-check. */
   readonly schemaCheck?: boolean;
 }
@@ -228,6 +229,7 @@ export async function importTopic(
   file: string | undefined,
   options: ImportOptions,
 ): Promise<void> {
+  requireWritable(topic, options);
   loadParser();
   const compression = parseCompression(options.compression);
   const source = openSource(file);

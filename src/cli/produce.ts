@@ -10,6 +10,7 @@ import {
   type Delivered,
   type OnDelivery,
 } from "../client/client.ts";
+import { findWriteProblem } from "../contracts/log/internal_topics.ts";
 import { findSecondsProblem } from "../text/time.ts";
 import { headersOfText } from "../text/value_type.ts";
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
@@ -35,6 +36,7 @@ export interface ProduceOptions extends EncodeOptions, DelayFlags {
   readonly compression: string;
   readonly binary?: boolean;
   readonly quiet?: boolean;
+  readonly force?: boolean;
 }
 
 type Acks = "all" | "leader" | "none";
@@ -62,6 +64,12 @@ export function parseCompression(text: string): Compression {
   return found;
 }
 
+export function requireWritable(topic: string, { force }: { readonly force?: boolean }): void {
+  const problem = force === true ? null : findWriteProblem(topic);
+  if (problem !== null)
+    throw new CommandError(CommandExit.rejected, problem, "to accept that, add --force");
+}
+
 /** Offsets are printed for this many records. After that, only a summary is. */
 const shownMax = 10;
 
@@ -72,6 +80,7 @@ export async function produce(
   values: readonly string[],
   options: ProduceOptions,
 ): Promise<void> {
+  requireWritable(topic, options);
   const acks = parseAcks(options.acks);
   const compression = parseCompression(options.compression);
   const headers = options.header.map((text) => parsePair(text, "-H"));

@@ -2,7 +2,9 @@
 
 import { viewOf } from "../../base/arrays.ts";
 import { type None, none, type Offset, type PartitionIndex } from "../../base/ids.ts";
+import { internalCaller } from "../../contracts/host/node_contract.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
+import { findWriteProblem } from "../../contracts/log/internal_topics.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { RecordList } from "../../record_codec/record_codec.ts";
 import { batchCodec, batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
@@ -29,10 +31,21 @@ export type WriteResults = Readonly<
   readonly scheduleTime?: number | undefined;
 };
 
+/** Only the node itself, which runs the registry, writes to an internal topic through the gateway. */
+function checkWritable({ caller }: RequestScope, topic: Topic): void {
+  if (!topic.holdsOwnState || caller.principal === internalCaller.principal) return;
+  const problem = findWriteProblem(topic.name);
+  if (problem !== null)
+    throw new Problem(
+      "internal-topic",
+      `${problem}. To accept that, use "pyralog import --force".`,
+    );
+}
+
 /**
- * Writes the records, and takes over their list. It throws a problem at once, and writes nothing, if they
- * cannot be divided into batches. The promise never rejects, and resolves in a time slice, because one
- * commit can end the writes of many requests.
+ * Writes the records, and takes over their list. It throws a problem at once, and writes nothing, if the
+ * topic is internal or they cannot be divided into batches. The promise never rejects, and resolves in a
+ * time slice, because one commit can end the writes of many requests.
  */
 export function writeRecords(
   scope: RequestScope,
@@ -40,6 +53,7 @@ export function writeRecords(
   records: RecordList,
   options: WriteOptions,
 ): Promise<WriteResults> {
+  checkWritable(scope, topic);
   const { gateway } = scope;
   const { idempotency, expectedEnd = none, acks } = options;
   const state = new RecordWrite(topic, records, options, gateway.wallMs());
@@ -86,6 +100,7 @@ export function writeFinishedBatch(
   acks: number,
   expectedEnd: Offset | None,
 ): Promise<Appended> {
+  checkWritable(scope, topic);
   const hasHeader = batch.length >= batchHeaderBytes;
   const part = { partition, content: batch, bytes: batch.length, isShareable: false };
   return new Promise((resolve, reject) => {

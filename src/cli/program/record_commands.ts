@@ -37,6 +37,7 @@ export function addProduce(program: Command): void {
     .option("--key-schema <subject[:version]>", "encode JSON keys with a registered schema")
     .option("--message <name>", "Protobuf message of the values (default: the first)")
     .option(...http)
+    .option("--force", "also write to an internal topic, such as _schemas")
     .option("-q, --quiet", "do not print the offsets");
   command.action(async (name: string, values: readonly string[]) => {
     const { produce: send } = await import("../produce.ts");
@@ -108,9 +109,7 @@ export function addConsume(program: Command): void {
     each
       .option("-p, --partition <number>", "read only this partition")
       .option("-n, --number <count>", "exit after this many records")
-      .addOption(
-        single("-k, --key <key>", "only records with this key; reads only the key's partition"),
-      )
+      .addOption(single("-k, --key <key>", "only records with this key"))
       .addOption(
         new Option("--last <count>", "with --key, start at the key's last records").conflicts(
           "from",
@@ -189,6 +188,7 @@ export function addTransfer(program: Command): void {
     .argument("[file]", "input file (default: standard input)")
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
     .option("--no-schema-check", "import records whose schemas the registry lacks")
+    .option("--force", "also write to an internal topic, such as _schemas")
     .option("--keep-partitions", "keep each record's partition even if the counts differ")
     .addOption(new Option("--by-key", "partition the records by key").conflicts("keepPartitions"));
   importCommand.action(async (name: string, file: string | undefined) => {

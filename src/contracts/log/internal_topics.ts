@@ -39,3 +39,12 @@ export function findDeletionProblem(name: string): string | null {
   const loss = lossOfDeleting(name);
   return loss && `topic ${name} is internal, and deleting it ${loss}`;
 }
+
+/**
+ * Returns why our tools write to this topic only by force, or null. A delay topic has a public format, and
+ * its leader validates each record.
+ */
+export function findWriteProblem(name: string): string | null {
+  if (!losses.has(name)) return null;
+  return `topic ${name} is internal, and a record that is written to it directly can replace or delete what Pyralog has stored there`;
+}

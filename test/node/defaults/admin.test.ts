@@ -3,8 +3,10 @@
 import { expect, test } from "bun:test";
 import { Kafka, logLevel } from "kafkajs";
 import { storeAcls } from "../../../src/admin/admin.ts";
+import { MediaType } from "../../../src/api/http/media_types.ts";
 import { type NewAcl, type QuotaEntity, totalLag } from "../../../src/client/client.ts";
 import { componentsOf } from "../../../src/contracts/access/quotas.ts";
+import { singleRecordBatch } from "../../harness/kafka/batch.ts";
 import { openNetwork } from "../../harness/kafka/transactional_producer.ts";
 import { useNode } from "./node.ts";
 import { rule, type Table } from "./rules.ts";
@@ -211,18 +213,51 @@ test("defaults: a Kafka client cannot delete the registry's topic", async () => 
   await admin.deleteTopic("_schemas", { force: true });
 });
 
-test("defaults: health reports a registry that cannot write", async () => {
+test.each([
+  ["pyralog.mirror.source", "cluster/topic", "read-only mirror"],
+  ["min.insync.replicas", "5", "min.insync.replicas"],
+])("defaults: health reports a registry that cannot write (%s)", async (config, value, cause) => {
   const { admin } = node().client;
-  await admin.createTopic({
-    name: "_schemas",
-    configs: { "pyralog.mirror.source": "cluster/topic" },
-  });
+  await admin.createTopic({ name: "_schemas", configs: { [config]: value } });
   const { body } = await node().http("POST", "/registry/subjects/a/versions", { schema: '"int"' });
-  expect(body.message).toContain("read-only mirror");
+  expect(body.message).toContain(cause);
   expect((await node().http("GET", "/v1/cluster/health")).body.reasons).toContainEqual(
-    expect.objectContaining({ code: "registry-unwritable" }),
+    expect.objectContaining({
+      code: "registry-unwritable",
+      message: expect.stringContaining(cause),
+    }),
   );
   await admin.deleteTopic("_schemas", { force: true });
+});
+
+test("defaults: HTTP, gRPC and the CLI write to the registry's topic only by force", async () => {
+  const { client, rpc } = node();
+  await node().http("POST", "/registry/subjects/kept/versions", { schema: '"int"' });
+  const path = "/v1/topics/_schemas/records";
+  const endOf = async () =>
+    (await node().http("GET", "/v1/topics/_schemas/partitions")).body.items[0].endOffset;
+  const end = await endOf();
+  const line = '{"key":"k","value":null}\n';
+  const batchType = { "content-type": MediaType.batch };
+  const rejections = await Promise.all([
+    viaHttp("POST", path, { key: "k", value: null }),
+    node().http("POST", path, line, { "content-type": MediaType.ndjson }),
+    node().http(
+      "POST",
+      `${path}?partition=0`,
+      singleRecordBatch(Buffer.from("v"), Date.now()),
+      batchType,
+    ),
+    viaClient(rpc.produce({ topic: "_schemas", records: [{ key: Buffer.from("k") }] })),
+    viaCli("produce", "_schemas", "-k", "k", "v"),
+    node().cli(["import", "_schemas"], { input: line }),
+  ]);
+  for (const each of rejections) expect(JSON.stringify(each)).toContain("_schemas is internal");
+  expect(await endOf()).toBe(end);
+  expect(await viaCli("produce", "_schemas", "-k", "k", "v", "--force")).toBeNull();
+  expect((await node().cli(["import", "_schemas", "--force"], { input: line })).code).toBe(0);
+  expect(await endOf()).toBe(end + 2);
+  await client.admin.deleteTopic("_schemas", { force: true });
 });
 
 const rate = { producer_byte_rate: 1e9 };

@@ -531,7 +531,9 @@ export function nameOf(image: ClusterImage, slot: Slot): string {
 
 function* unwritableRegistry(image: ClusterImage): Iterable<HealthReason> {
   const topic = image.topicByName(schemasTopic);
-  const problem = topic === undefined ? null : findRegistryProblem(topic);
+  const slot = topic?.slotOf(0);
+  if (topic === undefined || slot === undefined) return;
+  const problem = findRegistryProblem(topic, image.placementOf(slot).table.width);
   if (problem === null) return;
   yield {
     code: "registry-unwritable",

@@ -6,6 +6,8 @@ import { MetadataFixture } from "../fixture.ts";
 import { findRegistryProblem } from "./internal_topics.ts";
 import { coordinatorTopic } from "./plan_topics.ts";
 
+const unclean = "unclean.leader.election.enable";
+
 function alter(fixture: MetadataFixture, topic: string, name: string, value: string | null) {
   const operations = [{ name, value, operation: value === null ? "delete" : "set" } as const];
   const changes = [{ resource: "topic", name: topic, replace: false, operations } as const];
@@ -21,7 +23,7 @@ function topicOf({ image }: MetadataFixture, name: string) {
 }
 
 test.each(["_schemas", "__pyralog_promotions", "__consumer_offsets", "__transaction_state"])(
-  "internal topics: %s stays compacted",
+  "internal topics: %s stays compacted, and gets no unclean elections",
   (name) => {
     const fixture = new MetadataFixture();
     fixture.create(name, -1);
@@ -29,6 +31,7 @@ test.each(["_schemas", "__pyralog_promotions", "__consumer_offsets", "__transact
     fixture.run({ kind: "create-topics", topics, validateOnly: false });
     for (const policy of ["delete", "compact,delete", "", null])
       expect(alter(fixture, name, "cleanup.policy", policy)).toBe(ErrorCode.INVALID_CONFIG);
+    expect(alter(fixture, name, unclean, "true")).toBe(ErrorCode.INVALID_CONFIG);
     expect(alter(fixture, name, "retention.ms", "1000")).toBe(ErrorCode.NONE);
     expect(topicOf(fixture, name)).toMatchObject({ compacts: true, allowsDeleteRecords: false });
   },
@@ -37,6 +40,7 @@ test.each(["_schemas", "__pyralog_promotions", "__consumer_offsets", "__transact
 test.each([
   ["cleanup.policy", "delete"],
   ["pyralog.durability", "os"],
+  [unclean, "true"],
   ["max.message.bytes", "100"],
   ["confluent.key.schema.validation", "true"],
   ["confluent.value.schema.validation", "true"],
@@ -48,6 +52,24 @@ test.each([
   fixture.create("_schemas");
   expect(alter(fixture, "_schemas", config, value)).toBe(ErrorCode.INVALID_CONFIG);
   expect(findRegistryProblem(topicOf(fixture, "_schemas"))).toBeNull();
+});
+
+test("internal topics: a new _schemas ignores a default that allows unclean elections", () => {
+  const fixture = new MetadataFixture();
+  const operations = [{ name: unclean, value: "true", operation: "set" } as const];
+  const changes = [{ resource: "broker", name: "", replace: false, operations } as const];
+  fixture.run({ kind: "alter-configs", changes, validateOnly: false });
+  for (const name of ["orders", "_schemas"]) fixture.create(name);
+  expect(topicOf(fixture, "orders").configs.allowsUncleanElection).toBe(true);
+  expect(topicOf(fixture, "_schemas").configs.allowsUncleanElection).toBe(false);
+});
+
+test("internal topics: the registry cannot write with fewer replicas than min.insync.replicas", () => {
+  const fixture = new MetadataFixture();
+  fixture.create("_schemas", 1, { "min.insync.replicas": "3" });
+  const topic = topicOf(fixture, "_schemas");
+  expect(findRegistryProblem(topic, 2)?.remedy).toEndWith("--unset min.insync.replicas");
+  expect(findRegistryProblem(topic, 3)).toBeNull();
 });
 
 test("internal topics: stored configs that were never checked delete nothing, and can be corrected", () => {

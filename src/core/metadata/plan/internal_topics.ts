@@ -58,14 +58,22 @@ const durability: Requirement = {
   isMet: (configs) => configs.durability === "fsync",
 };
 
+const cleanElections: Requirement = {
+  config: "unclean.leader.election.enable",
+  value: "false",
+  harm: "would let it lose records in a failover",
+  isMet: ({ allowsUncleanElection }) => !allowsUncleanElection,
+};
+
 /** Unlike the coordinators' topics, these are created by a client. */
 function isCreatedByClient(name: string): boolean {
   return name === schemasTopic || name === promotionsTopic;
 }
 
 function requirementsOf(name: string): readonly Requirement[] {
-  if (isCreatedByClient(name)) return [compaction, durability, ...writeRequirements];
-  return isInternalTopic(name) ? [compaction] : [];
+  if (isCreatedByClient(name))
+    return [compaction, durability, cleanElections, ...writeRequirements];
+  return isInternalTopic(name) ? [compaction, cleanElections] : [];
 }
 
 function describe(name: string, { config, value, harm }: Requirement): string {
@@ -75,7 +83,7 @@ function describe(name: string, { config, value, harm }: Requirement): string {
 /** Returns the topic to create. For an internal one, it fills in what the request has left open. */
 export function withInternalLayout(topic: TopicToCreate): TopicToCreate {
   if (!isCreatedByClient(topic.name)) return topic;
-  const missing = [compaction, durability]
+  const missing = [compaction, durability, cleanElections]
     .filter(({ config }) => !topic.configs.some(({ name }) => name === config))
     .map(({ config, value }) => ({ name: config, value }));
   const isOpen = topic.assignments.length === 0 && topic.partitions === -1;
@@ -117,12 +125,21 @@ export function validateInternalChange(
   return broken === undefined ? null : describe(name, broken);
 }
 
-/** Returns why the registry cannot write to its topic, or null. An older release allowed such a topic. */
-export function findRegistryProblem({ configs, slots, isMirrored }: Topic) {
+/**
+ * Returns why the registry cannot write to its topic, or null. An older release allowed such a topic. A
+ * writer can omit `replicaCount`, because the partition's leader checks min.insync.replicas.
+ */
+export function findRegistryProblem(topic: Topic, replicaCount = Infinity) {
+  const { configs, slots, isMirrored } = topic;
   const anew = `copy the schemas to another registry with "pyralog schema import", and run "pyralog topic delete ${schemasTopic} --force"`;
   if (slots.length > 1)
     return { message: `topic ${schemasTopic} has more than one partition`, remedy: anew };
   if (isMirrored) return { message: `topic ${schemasTopic} is a read-only mirror`, remedy: anew };
+  if (topic.minInsyncReplicas(replicaCount) > replicaCount)
+    return {
+      message: `min.insync.replicas of topic ${schemasTopic} exceeds its replication factor`,
+      remedy: `pyralog topic config ${schemasTopic} --unset min.insync.replicas`,
+    };
   const unmet = configs.deletes
     ? compaction
     : writeRequirements.find(({ isMet }) => !isMet(configs));

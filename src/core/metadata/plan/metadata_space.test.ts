@@ -194,7 +194,7 @@ test.each(["partitions", "users"] as const)(
       cluster.create("_schemas", 2, compact)?.code,
       cluster.create("_schemas", 1, { "retention.ms": "1".padEnd(2000) })?.code,
       cluster.create("_schemas", 1, compact)?.code,
-    ]).toEqual([POLICY_VIOLATION, POLICY_VIOLATION, NONE]);
+    ]).toEqual([ErrorCode.INVALID_PARTITIONS, POLICY_VIOLATION, NONE]);
   },
 );
 
