@@ -1,50 +1,20 @@
 // What a config change does to the keys of a topic, and which keyed topics lose records by default.
 
+import { keyRuleConfigs, keyRulesOf, retentionLimits } from "../contracts/operations/key_rules.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
-import { mirrorSourceConfig } from "../contracts/operations/mirror.ts";
-import { holdsConfig } from "../contracts/operations/queue_holds.ts";
 import {
   describeKeyCompaction,
   describeKeying,
   describeKeyLoss,
   describeUnkeying,
 } from "../text/keyed_topics.ts";
-import {
-  type ConfigChanges,
-  type ConfigEntry,
-  configValuesOf,
-  describeConfigsOfTopics,
-} from "./configs.ts";
+import { type ConfigChanges, configValuesOf, describeConfigsOfTopics } from "./configs.ts";
 import type { Endpoint } from "./endpoint.ts";
-
-const limits = ["retention.ms", "retention.bytes"];
-const examined = [
-  keyPartitionerConfig,
-  holdsConfig,
-  mirrorSourceConfig,
-  "cleanup.policy",
-  ...limits,
-];
 
 /** Topics whose configs the user may not describe are left out. */
 async function describeKeyRules(node: Endpoint, topics: readonly string[]) {
-  const all = await describeConfigsOfTopics(node, topics, examined, () => {});
-  return Array.from(all, ([name, configs]) => ({ name, ...rulesOf(configs) }));
-}
-
-function rulesOf(configs: readonly ConfigEntry[]) {
-  const valueOf = (name: string) => configs.find((each) => each.name === name)?.value?.trim() ?? "";
-  const retention = configs.filter(({ name }) => limits.includes(name));
-  return {
-    isKeyed: valueOf(keyPartitionerConfig) === "murmur2",
-    /** Its retention is decided by a queue or by a mirror's source. */
-    isManaged: valueOf(holdsConfig) !== "" || valueOf(mirrorSourceConfig) !== "",
-    compacts: valueOf("cleanup.policy").includes("compact"),
-    expires:
-      valueOf("cleanup.policy").includes("delete") &&
-      retention.some(({ value }) => Number(value) >= 0),
-    hasOwnRetention: retention.some(({ source }) => source === "topic"),
-  };
+  const all = await describeConfigsOfTopics(node, topics, keyRuleConfigs, () => {});
+  return Array.from(all, ([name, configs]) => ({ name, ...keyRulesOf(configs) }));
 }
 
 /** Returns a few sentences for the user who is about to make the changes. */
@@ -54,7 +24,7 @@ export async function describeKeyChanges(
   changes: ConfigChanges,
 ): Promise<string[]> {
   const values = new Map(configValuesOf(changes).map(({ name, value }) => [name, value?.trim()]));
-  const [now] = examined.some((name) => values.has(name))
+  const [now] = keyRuleConfigs.some((name) => values.has(name))
     ? await describeKeyRules(node, [topic])
     : [];
   if (now === undefined) return [];
@@ -62,14 +32,14 @@ export async function describeKeyChanges(
     ? values.get(keyPartitionerConfig) === "murmur2"
     : now.isKeyed;
   if (!isKeyed) return now.isKeyed ? [describeUnkeying(topic)] : [];
-  const setsRetention = limits.some((name) => values.get(name) !== undefined);
-  const keepsForever = !now.isManaged && !now.hasOwnRetention && !setsRetention;
-  const notes = now.isKeyed ? [] : [describeKeying(topic, keepsForever)];
-  if (now.isManaged) return notes;
   // A limit that is reset becomes the cluster's default.
   const isLimited = (name: string) =>
     values.has(name) && Number(values.get(name) ?? (now.isKeyed ? 0 : -1)) >= 0;
-  if (limits.some(isLimited)) notes.push(describeKeyLoss(topic));
+  const setsLimit = retentionLimits.some(isLimited);
+  const keepsForever = !now.isManaged && !now.hasOwnLimit && !setsLimit;
+  const notes = now.isKeyed ? [] : [describeKeying(topic, keepsForever)];
+  if (now.isManaged) return notes;
+  if (setsLimit) notes.push(describeKeyLoss(topic));
   if (!now.compacts && values.get("cleanup.policy")?.includes("compact"))
     notes.push(describeKeyCompaction(topic));
   return notes;
@@ -87,7 +57,7 @@ export async function findExpiringKeyedTopics(
   topics: readonly string[],
 ): Promise<string[]> {
   return (await describeKeyRules(node, topics))
-    .filter((each) => each.isKeyed && each.expires && !each.hasOwnRetention && !each.isManaged)
+    .filter((each) => each.isKeyed && each.expiresByDefault && !each.isManaged)
     .map(({ name }) => name)
     .sort();
 }

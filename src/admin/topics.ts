@@ -15,7 +15,7 @@ export interface NewTopic {
   readonly replicas?: number | undefined;
   /** Topic config overrides, by Kafka config name. A value may have a unit, such as "7d". */
   readonly configs?: Readonly<Record<string, string | number | boolean>> | undefined;
-  /** Gives each key one partition, and keeps the records forever unless `configs` has a retention. */
+  /** Gives each key one partition, and has no retention limit but those in `configs`. */
   readonly orderBy?: "key" | undefined;
   /** Validate the request without creating the topic. */
   readonly dryRun?: boolean | undefined;

@@ -1,12 +1,14 @@
 // Declares topics. Every step is safe to repeat, also from several processes at once.
 
 import {
+  type ConfigEntry,
   configValuesOf,
   type DeclaredQueue,
   describeConfigs,
   type QueueSettings,
 } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
+import { keyRulesOf } from "../contracts/operations/key_rules.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import type { Admin } from "./admin/admin.ts";
 import { KafkaError } from "./errors.ts";
@@ -16,7 +18,8 @@ export type { DeclaredQueue, QueueSettings };
 export interface TopicSettings extends Pick<QueueSettings, "partitions" | "replicas" | "configs"> {
   /**
    * Gives each key one partition, which `ifVersion` requires. The partition count is then fixed.
-   * A new topic keeps its records forever, unless `configs` has a retention.
+   * A topic that becomes keyed keeps its records forever, except for the retention limits that it
+   * overrides, such as those in `configs`.
    */
   readonly orderBy?: "key" | undefined;
 }
@@ -60,12 +63,13 @@ async function isDeclared(host: Host, name: string, settings: TopicSettings): Pr
     wanted.length === 0 ? [] : describe().catch(() => []),
   ]);
   const own = entries.filter(({ source }) => source === "topic");
-  return (
+  const isSame =
     (topic?.partitions.length ?? 0) >= partitions &&
     wanted.every((config) =>
       own.some((each) => each.name === config.name && each.value === config.value),
-    )
-  );
+    );
+  if (isSame && orderBy !== undefined) warnIfExpiring(name, entries);
+  return isSame;
 }
 
 export async function declareTopic(
@@ -80,8 +84,33 @@ export async function declareTopic(
   if (Object.keys(configs).length > 0) await admin.configure({ topic: name }, configs);
   await grow(admin, name, partitions);
   // A keyed topic cannot grow, so this comes last.
-  if (settings.orderBy !== undefined)
-    await admin.configure({ topic: name }, { [keyPartitionerConfig]: "murmur2" });
+  if (settings.orderBy !== undefined) await makeLedger(admin, name, Object.keys(configs));
+}
+
+/**
+ * Names the limits to lift, because the controller lifts none for a queue's topic, and the workers of a
+ * ledger's queue may have started first. `chosen` are the configs that the declaration has set.
+ */
+async function makeLedger(admin: Admin, name: string, chosen: readonly string[]): Promise<void> {
+  const entries = await admin.topicConfigs(name).catch((error: unknown) => {
+    if (hasCode(error, ErrorCode.TOPIC_AUTHORIZATION_FAILED)) return [];
+    throw error;
+  });
+  const { isKeyed, isMirrored, defaultLimits } = keyRulesOf(entries);
+  const changes: Record<string, string> = { [keyPartitionerConfig]: "murmur2" };
+  for (const limit of isKeyed || isMirrored ? [] : defaultLimits)
+    if (!chosen.includes(limit)) changes[limit] = "-1";
+  await admin.configure({ topic: name }, changes);
+  warnIfExpiring(name, entries);
+}
+
+/** A topic that was keyed already keeps its retention, because lifting it could fill a disk. */
+function warnIfExpiring(name: string, entries: readonly ConfigEntry[]): void {
+  const { isKeyed, isMirrored, expiresByDefault } = keyRulesOf(entries);
+  if (isKeyed && !isMirrored && expiresByDefault)
+    console.warn(
+      `pyralog-client: topic ${name} was already keyed, and loses its oldest records to the cluster's default retention; set retention.ms and retention.bytes in its configs, to -1 for a ledger`,
+    );
 }
 
 async function grow(admin: Admin, name: string, partitions: number): Promise<void> {

@@ -1,7 +1,6 @@
 // A topic's partitions with their leaders, replicas and offsets.
 
-import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
-import { holdsConfig } from "../../contracts/operations/queue_holds.ts";
+import { keyRulesOf } from "../../contracts/operations/key_rules.ts";
 import { describeKeyLoss } from "../../text/keyed_topics.ts";
 import { type Query, useList } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
@@ -28,9 +27,8 @@ function TrimForm({ topic, row }: { readonly topic: string; readonly row: Partit
     return `${topic}/${row.partition} now starts at offset ${startOffset}`;
   };
   const configs = useList("GET /v1/topics/:topic/config", { params: { topic } });
-  const valueOf = (config: string) => configs.data?.find(({ name }) => name === config)?.value;
-  const hasHistories = valueOf(keyPartitionerConfig) === "murmur2" && !valueOf(holdsConfig);
-  const notice = hasHistories && (
+  const { isKeyed, isManaged } = keyRulesOf(configs.data ?? []);
+  const notice = isKeyed && !isManaged && (
     <Notice tone="warn" title="This shortens the histories of keys">
       {describeKeyLoss(topic)}
     </Notice>

@@ -61,19 +61,15 @@ export function describeUnkeyed(topic: string): string {
   return `topic ${topic} needs ${keyPartitionerConfig}=murmur2, so that a key has one partition; declare it with orderBy: "key", or set that config`;
 }
 
-/** What the controller stores when a topic becomes keyed, so that no default shortens a key's history. */
-export const unlimitedRetention = { "retention.ms": "-1", "retention.bytes": "-1" } as const;
-
 /**
- * The configs of a new keyed topic. They name the retention, because during a rolling upgrade the
- * controller may still be one that does not add it.
+ * The configs of a new keyed topic. They name each retention limit that `given` lacks, because during a
+ * rolling upgrade the controller may still be one that does not add it.
  */
 export function keyedTopicConfigs<Value>(
   given: Readonly<Record<string, Value>>,
 ): Record<string, Value | string> {
-  const hasRetention = "retention.ms" in given || "retention.bytes" in given;
-  const retention = hasRetention ? {} : unlimitedRetention;
-  return { ...retention, ...given, [keyPartitionerConfig]: "murmur2" };
+  const unlimited = { "retention.ms": "-1", "retention.bytes": "-1" };
+  return { ...unlimited, ...given, [keyPartitionerConfig]: "murmur2" };
 }
 
 /** The most keys that one Fetch can select. */

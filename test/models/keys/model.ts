@@ -27,6 +27,7 @@ export interface Topic {
   readonly history: Record<Key, Entry[]>;
   partitions: number;
   isKeyed: boolean;
+  /** Its `retention.ms`. A limit on its size makes no difference to that. */
   retention: "default" | "unlimited" | "own";
   compacts: boolean;
   /** The topic holds the jobs of a queue. */
@@ -97,14 +98,15 @@ export function deleteTopic(state: State): void {
 }
 
 /**
- * A topic that becomes keyed keeps its records forever, unless it has its own retention or is a queue's.
- * It may refuse to become keyed if a producer has misplaced a key.
+ * A topic that becomes keyed keeps its records forever, unless it has its own retention. A queue's topic
+ * does so only if it is declared as a ledger. It may refuse to become keyed if a producer has misplaced a key.
  */
-export function makeKeyed(topic: Topic, actual: unknown): Outcome {
+export function makeKeyed(topic: Topic, by: "declaration" | "config", actual: unknown): Outcome {
   if (topic.isKeyed) return "done";
   if (actual === "rejected" && entriesOf(topic).some((each) => each.isMisplaced)) return actual;
   topic.isKeyed = true;
-  if (topic.retention === "default" && !topic.isQueue) topic.retention = "unlimited";
+  const isLedger = by === "declaration" || !topic.isQueue;
+  if (topic.retention === "default" && isLedger) topic.retention = "unlimited";
   return "done";
 }
 
@@ -113,10 +115,13 @@ export function makePlain(topic: Topic): void {
   topic.isKeyed = false;
 }
 
-/** A tool that replaces all configs, and names no retention, has not asked for a keyed topic to expire. */
+/**
+ * A tool that replaces all configs, and names no retention, has not asked for a ledger to expire. A queue's
+ * topic is a ledger if it keeps its records forever.
+ */
 export function replaceConfigs(topic: Topic): void {
-  const hadRetention = topic.retention !== "default";
-  topic.retention = topic.isKeyed && hadRetention && !topic.isQueue ? "unlimited" : "default";
+  const isKept = topic.isQueue ? topic.retention === "unlimited" : topic.retention !== "default";
+  topic.retention = topic.isKeyed && isKept ? "unlimited" : "default";
   topic.compacts = false;
 }
 

@@ -128,11 +128,12 @@ function create(
   via: "client" | "http" | "cli" | "kafka",
   partitions: number,
   isKeyed: boolean,
-  hasRetention: boolean,
+  limit: "none" | "age" | "size",
 ): KeyStep {
   const configs: Record<string, string> = {
     ...(isKeyed && { [partitionerConfig]: "murmur2" }),
-    ...(hasRetention && { "retention.ms": ownRetentionMs }),
+    ...(limit === "age" && { "retention.ms": ownRetentionMs }),
+    ...(limit === "size" && { "retention.bytes": "-1" }),
   };
   const pairs = Object.entries(configs).map((pair) => pair.join("="));
   return {
@@ -146,14 +147,20 @@ function create(
       else await ledger.createWithKafka(partitions, configs);
       await ledger.admin.waitForTopic(name, partitions);
     },
-    apply: (state) => void model.create(state, partitions, isKeyed, hasRetention),
+    apply: (state) => void model.create(state, partitions, isKeyed, limit === "age"),
   };
 }
 
 const makeKeyed = onTopic(
   'client: declare({ orderBy: "key" })',
   ({ topic }) => outcomeOf(topic.declare({ orderBy: "key" })),
-  (_, topic, actual) => model.makeKeyed(topic, actual),
+  (_, topic, actual) => model.makeKeyed(topic, "declaration", actual),
+);
+
+const setPartitioner = onTopic(
+  `client: set ${partitionerConfig}=murmur2`,
+  ({ admin }) => outcomeOf(admin.configureTopic(name, { [partitionerConfig]: "murmur2" })),
+  (_, topic, actual) => model.makeKeyed(topic, "config", actual),
 );
 
 const makePlain = onTopic(
@@ -179,7 +186,7 @@ const grow = onTopic(
   (state, topic, actual) => {
     model.makePlain(topic);
     model.addPartition(state, topic);
-    return model.makeKeyed(topic, actual);
+    return model.makeKeyed(topic, "declaration", actual);
   },
 );
 
@@ -349,7 +356,7 @@ const creation = fc
     fc.constantFrom(...(["client", "http", "cli", "kafka"] as const)),
     fc.integer({ min: 1, max: 3 }),
     fc.constantFrom(true, true, false),
-    fc.constantFrom(false, false, false, true),
+    fc.constantFrom(...(["none", "none", "size", "age"] as const)),
   )
   .map((each) => create(...each));
 
@@ -364,7 +371,7 @@ export const steps = fc.oneof<fc.MaybeWeightedArbitrary<KeyStep | KeyStep[]>[]>(
   { weight: 10, arbitrary: fc.tuple(anyWrite, anyWrite) },
   { weight: 10, arbitrary: fc.tuple(conditionalWrite, conditionalWrite) },
   { weight: 5, arbitrary: readWithCli },
-  { weight: 12, arbitrary: fc.constant(makeKeyed) },
+  { weight: 12, arbitrary: fc.constantFrom(makeKeyed, setPartitioner) },
   { weight: 10, arbitrary: fc.constant(grow) },
   { weight: 12, arbitrary: fc.constantFrom(makePlain, addPartition, stopCompaction) },
   { weight: 4, arbitrary: fc.constantFrom(replaceConfigs, declareQueue) },

@@ -477,13 +477,14 @@ test("console: a filtered tail reports its lag, and catches up without skipping"
 });
 
 test("console: a key lookup names its partitioner, and can search all partitions", async () => {
-  await node.call("POST", "/v1/topics/secret/records", { key: "k", value: "stray", partition: 7 });
-  await ui.go("/topics/secret");
+  await node.call("POST", "/v1/topics", { name: "mixed", partitions: 10 });
+  await node.call("POST", "/v1/topics/mixed/records", { key: "k", value: "stray", partition: 7 });
+  await ui.go("/topics/mixed");
   await ui.fill({ Match: "key", Filter: "k" });
   await ui.page.keyboard.press("Enter");
   await ui.see("stray");
   await ui.fill({ Partitioner: "murmur2" });
-  await ui.see(/Searching only partition [^7]+, assuming the murmur2 partitioner/);
+  await ui.see(/Searching only partition 2, assuming the murmur2 partitioner/);
   await ui.see("No matching records");
   await ui.click("Search all partitions");
   await ui.see("stray");
@@ -497,6 +498,10 @@ test("console: a keyed topic can be created, and a trim says what happens to its
   await ui.submit();
   await ui.see("No records");
   await node.call("POST", "/v1/topics/accounts/records", { key: "k", value: 1 });
+  // A queue on a ledger does not end the reminder.
+  await node.call("PATCH", "/v1/topics/accounts", {
+    config: { "pyralog.queue.holds": "postings" },
+  });
   await ui.go("/topics/accounts/partitions");
   await ui.click("Trim");
   await ui.see(/accounts is keyed/);

@@ -1,6 +1,6 @@
 // What keeps a key's history whole and in order, in every interface.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { Client, PartialHistoryError, UnorderedHistoryError } from "../../../src/client/client.ts";
 import {
   keyCompactedConfig,
@@ -16,6 +16,7 @@ import { get, type HttpServer, send, startHttp } from "./http.ts";
 
 const key = "alice";
 const keyed = { [keyPartitionerConfig]: "murmur2" };
+const unlimited = { ...keyed, "retention.ms": "-1", "retention.bytes": "-1" };
 const yesterday = Date.now() - 86_400_000;
 let node: HttpServer;
 let client: Client;
@@ -37,6 +38,12 @@ async function overridesOf(name: string) {
   return (await get(urlOf(name))).body.config;
 }
 
+async function replaceConfigs(name: string): Promise<void> {
+  const session = new Session({ name: "pyralog", address: node.server.address });
+  const resources = [{ resourceType: 2, resourceName: name, configs: [] }];
+  await session.query("AlterConfigs", 1, { resources }).finally(() => session.close());
+}
+
 async function write(name: string, value: number, fields = {}): Promise<void> {
   expect((await send(`${urlOf(name)}/records`, "POST", { key, value, ...fields })).status).toBe(
     200,
@@ -49,14 +56,11 @@ async function readOverHttp(name: string, query = "") {
 }
 
 test("key histories: a topic that becomes keyed keeps its records, whichever tool changes it", async () => {
-  const unlimited = { ...keyed, "retention.ms": "-1", "retention.bytes": "-1" };
   const kafka = await KafkaClient.connect(node.server.address);
   await kafka.createTopic("by-kafka", 1, keyed).finally(() => kafka.close());
   expect(await overridesOf("by-kafka")).toEqual(unlimited);
 
-  const session = new Session({ name: "pyralog", address: node.server.address });
-  const resources = [{ resourceType: 2, resourceName: "by-kafka", configs: [] }];
-  await session.query("AlterConfigs", 1, { resources }).finally(() => session.close());
+  await replaceConfigs("by-kafka");
   expect(await overridesOf("by-kafka")).toEqual(unlimited);
 
   await write("written", 1);
@@ -67,7 +71,31 @@ test("key histories: a topic that becomes keyed keeps its records, whichever too
 
   await client.admin.createTopic({ name: "bounded", configs: { "retention.ms": "1d" } });
   await client.topic("bounded").declare({ orderBy: "key" });
-  expect(await overridesOf("bounded")).toEqual({ ...keyed, "retention.ms": "86400000" });
+  expect(await overridesOf("bounded")).toEqual({ ...unlimited, "retention.ms": "86400000" });
+});
+
+test("key histories: a limit on a keyed topic's size does not leave it the default limit on age", async () => {
+  const { admin } = client;
+  const configs = { "retention.bytes": "-1" };
+  await admin.createTopic({ name: "sized-new", configs, orderBy: "key" });
+  await admin.createTopic({ name: "sized-old", configs });
+  await admin.configureTopic("sized-old", keyed);
+  for (const name of ["sized-new", "sized-old"]) expect(await overridesOf(name)).toEqual(unlimited);
+});
+
+test("key histories: a ledger stays one if it has a queue, whichever was declared first", async () => {
+  const name = "with-queue";
+  await client.queue(name).declare({ allowCompaction: true });
+  await client.topic(name).declare({ orderBy: "key" });
+  expect(await overridesOf(name)).toMatchObject(unlimited);
+  await replaceConfigs(name);
+  expect(await overridesOf(name)).toMatchObject(unlimited);
+  expect(await client.admin.keys.previewTrim(name)).toContain("is keyed");
+  expect(await client.admin.keys.previewConfigs(name, { "retention.ms": "1d" })).toEqual([
+    expect.stringContaining("is keyed"),
+  ]);
+  const compaction = client.admin.configureTopic(name, { "cleanup.policy": "compact" });
+  expect(String(await rejectionOf(compaction))).toContain("--force");
 });
 
 test("key histories: the topic of an ordered queue keeps the default retention", async () => {
@@ -76,7 +104,12 @@ test("key histories: the topic of an ordered queue keeps the default retention",
     await client.queue(name).declare({ orderBy: "key" });
     expect(await overridesOf(name)).toMatchObject(keyed);
     expect(await overridesOf(name)).not.toHaveProperty(["retention.ms"]);
+    expect(await client.admin.keys.previewTrim(name)).toBeNull();
   }
+  using warn = spyOn(console, "warn").mockImplementation(() => {});
+  await client.topic("newer-jobs").declare({ orderBy: "key" });
+  expect(warn.mock.calls).toEqual([[expect.stringContaining("newer-jobs was already keyed")]]);
+  expect(await overridesOf("newer-jobs")).not.toHaveProperty(["retention.ms"]);
 });
 
 test("key histories: the CLI says what a change does to the keys, and doctor names a default", async () => {
@@ -89,9 +122,7 @@ test("key histories: the CLI says what a change does to the keys, and doctor nam
   expect(await change("--set", `${keyPartitionerConfig}=any`, "--dry-run")).toContain(
     "rejects conditional writes",
   );
-  expect(await change("--unset", "retention.ms", "--unset", "retention.bytes")).toContain(
-    "warned is keyed",
-  );
+  expect(await change("--unset", "retention.ms")).toContain("warned is keyed");
   const { out } = await run("doctor");
   expect(out.match(/topic \S+(?= +warn +is keyed)/g)).toEqual(["topic warned"]);
   const config = { "retention.ms": "1d" };

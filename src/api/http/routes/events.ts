@@ -24,8 +24,9 @@ interface MissingTopic {
 
 const encoder = new TextEncoder();
 export const pingEvent = encoder.encode("event: ping\ndata: {}\n\n");
+/** The order of a key's records is unknown. */
+const unorderedEvent = encoder.encode("event: unordered\ndata: {}\n\n");
 /** The stream of a key lacks records that the topic has lost. */
-const unorderedEvent = new TextEncoder().encode("event: unordered\ndata: {}\n\n");
 const partialEvent = "event: partial\ndata: {}\n\n";
 export const eventHeaders = {
   "content-type": MediaType.events,

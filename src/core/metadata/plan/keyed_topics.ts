@@ -3,12 +3,26 @@
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { release11Level } from "../../../contracts/operations/features.ts";
-import { keyCompactedConfig, unlimitedRetention } from "../../../contracts/operations/keys.ts";
-import { ConfigResource } from "../configs/configs.ts";
+import { keyCompactedConfig } from "../../../contracts/operations/keys.ts";
+import { ConfigResource, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { Topic } from "../image/topics.ts";
 
 type Values = ReadonlyMap<string, string>;
+
+const limits = [
+  ["retention.ms", "overridesRetentionMs"],
+  ["retention.bytes", "overridesRetentionBytes"],
+] as const;
+
+/**
+ * Whether readers rely on the whole history of each key. A mirror follows its source, and a queue's finished
+ * jobs expire, unless their topic keeps its records forever. Clients apply this rule in `keyRulesOf`.
+ */
+function isLedger(configs: TopicConfigs): boolean {
+  const keepsForever = configs.overridesRetentionMs && configs.retentionMs < 0;
+  return configs.isKeyed && !configs.isMirrored && (!configs.hasHolds || keepsForever);
+}
 
 /**
  * Adds what the controller stores unasked to `after`, the valid configs of a new or changed topic.
@@ -22,15 +36,12 @@ export function addKeyedConfigs(
 ): void {
   const before = topic?.configs;
   const next = image.configs.topicConfigs(after);
-  const hasLostRetention =
-    isReplaced &&
-    before !== undefined &&
-    (before.overridesRetentionMs || before.overridesRetentionBytes);
-  const needsRetention = next.isKeyed && (before?.isKeyed !== true || hasLostRetention);
-  const hasRetention = next.overridesRetentionMs || next.overridesRetentionBytes;
-  // A queue's finished jobs expire, and a mirror follows its source.
-  if (needsRetention && !hasRetention && !next.hasHolds && !next.isMirrored)
-    for (const [name, value] of Object.entries(unlimitedRetention)) after.set(name, value);
+  const becomesLedger = before?.isKeyed !== true && isLedger(next);
+  const isReplacedLedger = isReplaced && before !== undefined && isLedger(before) && next.isKeyed;
+  for (const [name, overrides] of limits) {
+    const isLost = isReplacedLedger && before[overrides];
+    if ((becomesLedger || isLost) && !next[overrides]) after.set(name, "-1");
+  }
 
   if (topic === undefined || !topic.compacts || next.compacts) return;
   // The partitions remember their compaction, but a mirror copies only records and configs.
@@ -38,9 +49,8 @@ export function addKeyedConfigs(
   if (hasRemoved && image.featureLevel >= release11Level) after.set(keyCompactedConfig, "true");
 }
 
-/** A queue has its own rule, and a mirror follows its source. */
-function isLedger({ isKeyed, compacts, hasHolds, isMirrored }: Topic): boolean {
-  return isKeyed && !compacts && !hasHolds && !isMirrored;
+function isUncompactedLedger({ configs }: Topic): boolean {
+  return isLedger(configs) && !configs.compacts;
 }
 
 /** Returns why the topic may get the configs `after` only with force, or null. */
@@ -49,7 +59,7 @@ export function checkTopicCompaction(
   topic: Topic,
   after: Values,
 ): CommandResult | null {
-  if (!isLedger(topic) || !image.configs.topicConfigs(after).compacts) return null;
+  if (!isUncompactedLedger(topic) || !image.configs.topicConfigs(after).compacts) return null;
   const message = `Topic ${topic.name} is keyed, and compaction would delete all but the newest record of every key; to accept that, run "pyralog topic config ${topic.name} --set cleanup.policy=compact --force"`;
   return { code: ErrorCode.POLICY_VIOLATION, message };
 }
@@ -62,7 +72,7 @@ export function checkDefaultCompaction(
   if (!next.topicConfigs(new Map()).compacts) return null;
   for (const topic of image.topics()) {
     if (
-      !isLedger(topic) ||
+      !isUncompactedLedger(topic) ||
       image.configs.of(ConfigResource.topic, topic.name).has("cleanup.policy")
     )
       continue;
