@@ -643,15 +643,17 @@ test("mirror: reports beyond one OffsetCommit are all committed, although a topi
   expect(names.filter((name) => !stored.has(name))).toEqual(["reported-0"]);
 });
 
-test("mirror: a subject that cannot be imported stops only its own topic", async () => {
+test("mirror: a subject that cannot be imported fails only its own topic", async () => {
   for (const name of ["typed-bad", "typed-good"]) await source.admin.createTopic({ name });
+  // As after any earlier mirror. So the two schemas get different IDs, and only their versions conflict.
+  await call(to.server, "PUT /mode?force=true&reserveIds=10000000", { mode: "READWRITE" });
   await call(to.server, "POST /subjects/typed-bad-value/versions", { schema: '"int"' });
   await call(from.server, "POST /subjects/typed-bad-value/versions", { schema: '"long"' });
   await call(from.server, "POST /subjects/typed-good-value/versions", { schema: '"string"' });
   const http = ["--http", to.base()];
   startMirror("typed-.*", "--schemas", `${from.base()}/registry`, ...http);
-  await until("it stops", async () => (await statusOf("typed-bad"))?.state === "stopped");
-  expect((await statusOf("typed-bad"))?.error).toContain('"typed-bad-value" belongs to another');
+  await until("it fails", async () => (await statusOf("typed-bad"))?.state === "failing");
+  expect((await statusOf("typed-bad"))?.error).toContain('cannot import "typed-bad-value"');
   await untilSynced("typed-good");
   await until("it warns", async () =>
     /1 subject /.test((await statusOf("typed-good"))?.error ?? ""),
