@@ -288,7 +288,7 @@ test("http: a position of a deleted topic is rejected, and one without a tag is 
     await search({ ranges: found.next }),
   ];
   expect(stale.map(({ status }) => status)).toEqual(Array(5).fill(410));
-  expect(stale[0]?.body.detail).toContain('Start again from "earliest"');
+  expect(stale[0]?.body.detail).toContain('start again from "earliest"');
   expect((await get(`${url}?from=0:3`)).body.records).toHaveLength(3);
 });
 
