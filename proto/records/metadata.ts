@@ -89,6 +89,16 @@ export const prefix = struct({
   dirtyStart: int64,
   cleanedTo: int64.tag(0),
   unreadableAt: int64.default(-1).tag(1),
+  expiredTo: int64.tag(2),
+  erasure: struct({
+    startedAt: int64,
+    markedTo: int64,
+    erasedTo: int64,
+    steps: array({ end: int64, dueAt: int64, metadataIndex: int64 }),
+  })
+    .nullable()
+    .default(null)
+    .tag(3),
 });
 
 /** src/contracts/log/key_index.ts documents the fields. */

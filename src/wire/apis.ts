@@ -81,6 +81,7 @@ import { CancelDelayed } from "../../proto/kafka/1052_cancel_delayed.ts";
 import { ListSchedules } from "../../proto/kafka/1053_list_schedules.ts";
 import { DescribeJobs } from "../../proto/kafka/1070_describe_jobs.ts";
 import { AlterJobs } from "../../proto/kafka/1071_alter_jobs.ts";
+import { DescribeErasures } from "../../proto/kafka/1080_describe_erasures.ts";
 import { ConfirmJobs } from "../../proto/kafka/1072_confirm_jobs.ts";
 import { ListDelayed } from "../../proto/kafka/1054_list_delayed.ts";
 import { CancelDelayedByKey } from "../../proto/kafka/1055_cancel_delayed_by_key.ts";
@@ -190,6 +191,7 @@ export const apis = {
   DescribeJobs,
   AlterJobs,
   ConfirmJobs,
+  DescribeErasures,
 } as const;
 export type ApiName = keyof typeof apis;
 

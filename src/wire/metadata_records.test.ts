@@ -59,6 +59,8 @@ const prefix = {
   dirtyStart: 3,
   cleanedTo: 2,
   unreadableAt: 1,
+  expiredTo: 0,
+  erasure: null,
   cleanedAt: 2 ** 41,
 };
 

@@ -79,6 +79,8 @@ export function placementOf(
   at: number,
 ): KeyPlacement | null {
   if (!isKeyed) return null;
+  // A topic that was not always keyed needs a key's erasure marker in every partition.
+  if ((f64At(summaries, at + BatchSummary.attributes) & Attribute.erases) !== 0) return null;
   // The leader recognizes or fences a batch for an earlier partition count, and never stores it (ADR 324).
   const isProbe =
     f64At(summaries, at + BatchSummary.producerId) >= keyedProducerIdMin &&

@@ -206,6 +206,7 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   DescribeJobs: byQueuePartition(),
   AlterJobs: byQueuePartition(),
   ConfirmJobs: byQueuePartition(),
+  DescribeErasures: byQueuePartition(),
   DescribeDelays: byDelayTopic(),
   LookUpDelayed: byDelayTopic(),
   CancelDelayed: byDelayTopic(),

@@ -32,6 +32,27 @@ export interface TombstoneAge {
   readonly ageMs: number;
 }
 
+/** Every node has deleted what the markers below `end` erase. The bytes may still be in files and objects. */
+export interface ErasureStep {
+  readonly end: number;
+  /** When every node's store must have removed those bytes from its files, in Unix ms. */
+  readonly dueAt: number;
+  /** An object that was uploaded from this metadata index on has none of them. */
+  readonly metadataIndex: number;
+}
+
+/** How far the erasures of a partition have come (ADR 416). */
+export interface ErasureProgress {
+  /** When this cluster began to erase in the partition, in Unix ms. */
+  readonly startedAt: number;
+  /** The end of the last marker that a complete pass has applied, or 0. */
+  readonly markedTo: number;
+  /** No file and no object has a record that a marker below this offset erases. At most `markedTo`. */
+  readonly erasedTo: number;
+  /** In offset order. Each ends above `erasedTo`, and at or below `markedTo`. */
+  readonly steps: readonly ErasureStep[];
+}
+
 export interface Prefix {
   /** Increases with each commit. No chunk with a lower id can be added afterward. */
   readonly version: ChunkId;
@@ -61,6 +82,10 @@ export interface Prefix {
    * above say nothing about the keys from there on, and no entry of `tombstones` ends after it.
    */
   readonly unreadableAt: number;
+  /** The end of the last tombstone that a complete pass has removed, or 0 if that was not recorded. */
+  readonly expiredTo: number;
+  /** Null unless the topic is erasable, and until the cleaner's first visit. */
+  readonly erasure: ErasureProgress | null;
 }
 
 export const emptyPrefix: Prefix = {
@@ -73,6 +98,8 @@ export const emptyPrefix: Prefix = {
   dirtyStart: -1,
   cleanedTo: 0,
   unreadableAt: -1,
+  expiredTo: 0,
+  erasure: null,
 };
 
 /** The prefix of a new cluster whose offsets below `end` are only in the bucket. */
@@ -100,6 +127,15 @@ export function withLocalPart(prefix: Prefix, local: Prefix): Prefix {
   const chunks = [...local.chunks, ...prefix.chunks.filter((chunk) => chunk.end === end)];
   const dirtyStart = local.dirtyStart < 0 ? local.end : local.dirtyStart;
   return { ...local, end, chunks, isRemote: true, dirtyStart };
+}
+
+/** Whether the prefix has a batch from `logStart` on that a pass could not decode, and that starts below `end`. */
+export function hasUnreadableBelow(
+  { unreadableAt }: Prefix,
+  logStart: number,
+  end: number,
+): boolean {
+  return unreadableAt >= logStart && unreadableAt < end;
 }
 
 export function compareIds(a: ChunkId, b: ChunkId): number {

@@ -8,6 +8,14 @@ export const keyCompactedConfig = "pyralog.key.compacted";
 
 export const keyIndexConfig = "pyralog.key.index";
 
+export const keyErasureConfig = "pyralog.key.erasure";
+/** Labels an erasure marker for consumers. Only `Attribute.erases` makes it one, which a copy of the record lacks. */
+export const erasedHeader = "pyralog-erased";
+
+export function describeUnerasable(topic: string): string {
+  return `topic ${topic} needs ${keyErasureConfig}=true before a key can be erased; run "pyralog topic config ${topic} --set ${keyErasureConfig}=true"`;
+}
+
 export const partitionerRemedy =
   "set partitioner=murmur2_random in librdkafka-based clients, or use the murmur2 partitioner of your client";
 

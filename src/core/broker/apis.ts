@@ -83,6 +83,7 @@ import { cancelDelayed } from "./api/1052_cancel_delayed.ts";
 import { listSchedules } from "./api/1053_list_schedules.ts";
 import { describeJobs } from "./api/1070_describe_jobs.ts";
 import { alterJobs } from "./api/1071_alter_jobs.ts";
+import { describeErasures } from "./api/1080_describe_erasures.ts";
 import { confirmJobs } from "./api/1072_confirm_jobs.ts";
 import { listDelayed } from "./api/1054_list_delayed.ts";
 import { cancelDelayedByKey } from "./api/1055_cancel_delayed_by_key.ts";
@@ -195,6 +196,7 @@ export const handlers: readonly ApiHandler[] = [
   describeJobs,
   alterJobs,
   confirmJobs,
+  describeErasures,
 ];
 
 /**

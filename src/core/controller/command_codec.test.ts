@@ -216,6 +216,8 @@ const commands: ByKind<Command> = {
       dirtyStart: 3,
       cleanedTo: 2,
       unreadableAt: 1,
+      expiredTo: 7,
+      erasure: { startedAt: 1, markedTo: 9, erasedTo: 3, steps: [{ end: 9, dueAt: 2, metadataIndex: 4 }] },
       cleanedAt: 2 ** 41,
     },
     acks: [{ ...incarnation, sequences: [7] }],

@@ -55,7 +55,7 @@ export function isSynced({ image }: Environment, slot: Slot): boolean {
 
 /** The topic's deleted records leave the disk at multiples of this time (ADR 83). */
 export function erasureIntervalOf({ settings }: Environment, { configs }: Topic): number {
-  const lagMs = configs.compacts ? configs.maxCompactionLagMs : Infinity;
+  const lagMs = configs.compacts || configs.isErasable ? configs.maxCompactionLagMs : Infinity;
   const nodeMs = settings.erasureIntervalMs ?? erasureIntervalMs.default;
   return Math.max(erasureIntervalMs.min, Math.min(nodeMs, lagMs));
 }

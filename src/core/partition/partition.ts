@@ -5,6 +5,7 @@
 //   append   offsets -> replicator -> write quorum -> high watermark -> `CommitWaiter`
 //   read     local store -> recent batches -> other replicas (reads.ts)
 //   compact  tail -> chunk files -> metadata -> every replica (compaction/cleaner.ts)
+//   erase    marker -> a pass of the cleaner -> every node and the bucket confirm (erasure/erasures.ts)
 //   tier     tail -> bucket -> metadata (tiered_storage/remote_storage.ts)
 //   trim     retention or DeleteRecords -> metadata -> every replica (retention/retention.ts)
 //
@@ -47,6 +48,8 @@ import { DeposedAppends } from "./deposed_appends.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
 import type { Environment } from "./environment.ts";
+import { Erasures } from "./erasure/erasures.ts";
+import { MarkerSearch } from "./erasure/marker_search.ts";
 import { type AppendExtras, Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
@@ -151,6 +154,8 @@ export class Partitions {
   readonly scans: RecordScans;
   readonly keyIndexes: KeyIndexes;
   readonly keyPlacement: KeyPlacement;
+  readonly markers: MarkerSearch;
+  readonly erasures: Erasures;
   /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
   hasServed = false;
   readonly #env: Environment;
@@ -223,6 +228,8 @@ export class Partitions {
     this.keyIndexes = features.register(new KeyIndexes(env, this));
     this.keyPlacement = features.register(new KeyPlacement(env, this));
     features.register(new KeyVersions(env, this));
+    this.markers = features.register(new MarkerSearch(env, this));
+    this.erasures = features.register(new Erasures(env, this));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
     const offsets = this.#offsets;

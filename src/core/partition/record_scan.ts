@@ -19,6 +19,7 @@ import { Codec, type KeyDigests, type KeyHashKind } from "../../contracts/log/ba
 import type { Reservation } from "../../limits/budget.ts";
 import { isPortionFull } from "../../limits/portions.ts";
 import { batchBaseOffset, batchCodec, batchesOf, batchMaxTimestamp } from "../../wire/batch.ts";
+import { isErasureBatch } from "../../wire/erasure_markers.ts";
 import { keyDigestsOf, noKeyDigest } from "../../wire/record_keys.ts";
 import type { Environment } from "./environment.ts";
 import type { InputHandlers, PartitionFeature } from "./features.ts";
@@ -47,8 +48,8 @@ export interface ScanRange extends Pick<ReadPart, "bytesMax" | "skipsAborted"> {
   readonly limit: number;
 }
 
-/** `timestamp` is the highest of the record's batch. */
-type KeyVisitor = (digest: number, offset: number, timestamp: number) => void;
+/** `timestamp` is the highest of the record's batch. `isMarker` means that the record erases its key. */
+type KeyVisitor = (digest: number, offset: number, timestamp: number, isMarker: boolean) => void;
 
 interface Logs {
   readonly reads: Reads;
@@ -198,10 +199,12 @@ export class RecordScans implements PartitionFeature {
         return null;
       }
       const timestamp = batchMaxTimestamp(viewOf(batch), 0);
+      const isMarker = isErasureBatch(viewOf(batch), 0);
       for (let i = 0; i < keys.digests.length; i += 1) {
         const at = f64At(keys.offsets, i);
         const digest = f64At(keys.digests, i);
-        if (digest !== noKeyDigest && at >= from && at < end) visit(digest, at, timestamp);
+        if (digest !== noKeyDigest && at >= from && at < end)
+          visit(digest, at, timestamp, isMarker);
       }
     }
     return Math.min(end, read.nextOffset);

@@ -47,6 +47,7 @@ import {
   unsafeInt64Message,
 } from "../../wire/record_validation.ts";
 import { placementOf } from "../../wire/record_keys.ts";
+import { isErasureBatch } from "../../wire/erasure_markers.ts";
 import { isMirroredBatch } from "../../wire/mirrored_batches.ts";
 import type { SplitPartition } from "../../wire/produce_splitter.ts";
 import type { SchemaIds } from "../../wire/schema_ids.ts";
@@ -232,6 +233,8 @@ export class ProduceValidator {
           else if (errors === 0) validationResults.set(at, rejections.oversized);
           continue;
         }
+        // Erasure markers stay uncompressed, and have no value that a schema could describe.
+        if (isErasureBatch(viewOf(batch), 0)) continue;
         const codec = rules.compressionCodec ?? batchCodec(batch);
         const schemaRules = this.#schemaTopicOf(topic).configs;
         const collectsSchemaIds =

@@ -342,6 +342,7 @@ export const probes: readonly Probe[] = [
     topic: name,
   })),
   probe("ConfirmJobs", [topic("Write")], ({ name }) => ({ groupId: name, topic: name })),
+  probe("DescribeErasures", [topic("Read")], ({ name }) => ({ topic: name })),
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),
   probe("DescribeTraffic", [cluster("Describe")], empty),

@@ -213,6 +213,8 @@ export const apiRules: Rules = {
   DescribeJobs: { requires: readQueue, isRepeatable: true, usesRecords: true },
   AlterJobs: { requires: readQueue, changesGroup: true },
   ConfirmJobs: { ...onTopic("Write"), isRepeatable: true },
+  // Delete is sufficient too, because whoever erases a key must see that its marker has taken effect.
+  DescribeErasures: { each: { Topic: "Read" }, isRepeatable: true },
   DescribeDelays: { ...onTopic("Describe"), isRepeatable: true },
   LookUpDelayed: { ...onTopic("Read"), isRepeatable: true, usesRecords: true },
   CancelDelayed: { ...onTopic("Write"), usesRecords: true },

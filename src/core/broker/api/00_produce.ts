@@ -46,6 +46,7 @@ import {
   revalidateBatch,
 } from "../produce/batch_checks.ts";
 import { extrasBytes, extrasReaderOf } from "../produce/append_extras.ts";
+import { auditErasure, hasErasureBit, validateErasure } from "../produce/erasure_checks.ts";
 import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
 import { isGracePeriodOver } from "../produce/quorum_check.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
@@ -169,7 +170,9 @@ function planPartition(
     records !== null &&
     (topic.isMirrored || isMirroredBatch(summaries, at)
       ? validateMirroredBatch(broker, pending, topic, result, summaries, at)
-      : validateBatch(broker, pending, topic, result, records, summaries, at));
+      : validateBatch(broker, pending, topic, result, records, summaries, at)) &&
+    (!hasErasureBit(summaries, at) ||
+      validateErasure(broker, pending.call, topic, result, records, summaries, at));
   if (!isValid) {
     if (result.errorCode === ErrorCode.MESSAGE_TOO_LARGE)
       broker.oversized.logRejection(
@@ -407,6 +410,7 @@ function appendBatch(
   }
   broker.partitions.producers.onAppended(slot, batch.byteLength);
   result.baseOffset = base;
+  if (hasErasureBit(summaries, at)) auditErasure(broker, pending.call, topic, result, recordCount);
   result.logAppendTimeMs = logAppendTime;
   if (topic.delayTarget !== null) result.scheduleTimes = broker.delays.timesOf(slot, batch);
   result.logStartOffset = broker.partitions.logStartOf(slot);

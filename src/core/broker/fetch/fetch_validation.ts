@@ -7,6 +7,7 @@ import type { Environment, Partitions } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
 import type { FetchCall, FetchJob } from "./fetch_job.ts";
 import type { FetchPartition } from "./fetch_partition.ts";
+import { isErasable } from "./key_selection.ts";
 
 export interface ValidationHost extends Environment {
   readonly partitions: Partitions;
@@ -87,11 +88,17 @@ export function validatePartition(
     part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
     return;
   }
+  // Only a read by the leader's index stops at an erasure marker.
+  const needsIndex = job.keys !== null && isErasable(broker, part);
+  if (needsIndex && job.keyFetch === null) {
+    part.code = ErrorCode.INVALID_REQUEST;
+    return;
+  }
   if (!partitions.isOpen(slot)) {
     const isLeader = broker.partitions.isLeader(slot);
     // A client that sends neither a rack nor a leader epoch did not mean to fetch from a
     // follower.
-    const allowsFollower = rackId !== "" || part.currentLeaderEpoch >= 0;
+    const allowsFollower = (rackId !== "" || part.currentLeaderEpoch >= 0) && !needsIndex;
     if (isLeader || !allowsFollower || !partitions.isStored(slot)) {
       part.code = isLeader ? ErrorCode.KAFKA_STORAGE_ERROR : ErrorCode.NOT_LEADER_OR_FOLLOWER;
       return;
@@ -111,7 +118,7 @@ export function validatePartition(
     part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
     return;
   }
-  if (rackId === "") return;
+  if (rackId === "" || needsIndex) return;
   const near = partitions.followerFetch.preferredReplica(slot, rackId, job.call.connection);
   if (near !== none) (job.preferred ??= new Map()).set(part, near);
 }

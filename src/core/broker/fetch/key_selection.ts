@@ -7,6 +7,7 @@ import { offset, slot } from "../../../base/ids.ts";
 import { KeyFilter } from "../../../wire/key_filter.ts";
 import { type Environment, KeyFetch, type Partitions } from "../../partition/partition.ts";
 import type { FetchJob } from "./fetch_job.ts";
+import type { FetchPartition } from "./fetch_partition.ts";
 
 type Host = Environment & { readonly partitions: Partitions };
 type KeyFields = Pick<
@@ -25,14 +26,18 @@ const noKeyFields: KeyFields = {
   keyHistory: null,
 };
 
+export function isErasable({ image }: Environment, part: FetchPartition): boolean {
+  return image.slotTopic(slot(part.slot))?.configs.isErasable === true;
+}
+
 /** Returns null unless the fetch can use indexes. */
 export function keyFetchOf(host: Host, { keys, parts, call, bytesMax }: FetchJob): KeyFetch | null {
   const { partitions } = host;
-  if (
-    keys === null ||
-    !parts.every((part) => part.slot >= 0 && partitions.keyIndexes.has(slot(part.slot)))
-  )
-    return null;
+  if (keys === null) return null;
+  // Only the leader reads an erasable partition, and it has an index. A part without a slot is not read.
+  const canUseIndex = (part: FetchPartition): boolean =>
+    part.slot < 0 || partitions.keyIndexes.has(slot(part.slot)) || isErasable(host, part);
+  if (!parts.every(canUseIndex)) return null;
   return new KeyFetch(host, partitions, {
     keys,
     last: call.request.keyLast,

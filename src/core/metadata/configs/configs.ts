@@ -15,6 +15,7 @@ import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../li
 import { retentionPausedConfig } from "../../../contracts/operations/disaster_recovery.ts";
 import {
   keyCompactedConfig,
+  keyErasureConfig,
   keyIndexConfig,
   keyPartitionerConfig,
 } from "../../../contracts/operations/keys.ts";
@@ -106,6 +107,7 @@ export interface TopicConfigs {
   readonly hasHolds: boolean;
   /** Null for "auto". */
   readonly hasKeyIndex: boolean | null;
+  readonly isErasable: boolean;
   readonly isKeyed: boolean;
   /** The topic, or the one that it was copied from, has been compacted. */
   readonly wasCompacted: boolean;
@@ -206,6 +208,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     (draft, text) => (draft.hasKeyIndex = text.trim() === "auto" ? null : booleanOf(text)),
   ],
   [keyCompactedConfig, (draft, text) => (draft.wasCompacted = booleanOf(text))],
+  [keyErasureConfig, (draft, text) => (draft.isErasable = booleanOf(text))],
   [keyPartitionerConfig, (draft, text) => (draft.isKeyed = text.trim() === "murmur2")],
   [offsetGapsConfig, (draft, text) => (draft.offsetGaps = text)],
   [mirrorPromotionConfig, (draft, text) => (draft.isPromoted = text !== "")],
@@ -267,6 +270,7 @@ const blank: TopicConfigs = {
   isDelayPaused: false,
   hasHolds: false,
   hasKeyIndex: null,
+  isErasable: false,
   isKeyed: false,
   wasCompacted: false,
   isMirrored: false,
@@ -590,6 +594,8 @@ export class Configs {
     }
     if (configs.isKeyed && configs.acceptsDeadLetters)
       return `${keyPartitionerConfig}=murmur2 excludes errors.deadletterqueue.group.enable, because a dead letter's partition follows from that of its job`;
+    const conflict = configs.isErasable ? findErasureConflict(configs, overrides) : null;
+    if (conflict !== null) return `${keyErasureConfig}=true excludes ${conflict}`;
     if (!configs.isTiered) return null;
     if (this.#settings.remote === undefined)
       return "remote.storage.enable requires a bucket; set storage.remote.url on every node";
@@ -712,6 +718,28 @@ export function excessCharsOf(resourceName: string, values: ReadonlyMap<string, 
   let chars = values.size === 0 ? 0 : resourceName.length;
   for (const [name, text] of values) chars += name.length + text.length;
   return Math.max(0, chars - configCharsPerResource);
+}
+
+/** Returns what an erasable topic with these configs cannot have, and why (ADR 415). */
+function findErasureConflict(
+  configs: TopicConfigs,
+  overrides: ReadonlyMap<string, string>,
+): string | null {
+  if (configs.compacts)
+    return "compaction; set cleanup.policy=delete, or delete a key of a compacted topic with a null value";
+  if (configs.hasHolds)
+    return "queues, because a queue keeps state and dead letters of its jobs; use another topic";
+  if (configs.acceptsDeadLetters)
+    return `the dead letters of a queue (${QueueConfig.acceptsDeadLetters}); use another topic`;
+  if (configs.hasKeyIndex === false)
+    return `${keyIndexConfig}=false, because reads find a key's erasure in the index; remove that config`;
+  // A default of the brokers does not apply to the topic, as for a compacted one.
+  const limit = ["local.retention.ms", "local.retention.bytes"].find(
+    (name) => numberOf(overrides.get(name) ?? "-2") >= 0,
+  );
+  return limit === undefined
+    ? null
+    : `${limit}, because the nodes store the whole topic; check that it fits on their disks, and remove that config`;
 }
 
 /** Source: KIP-405 and KIP-950. */

@@ -6,6 +6,7 @@ import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
 import {
   keyCompactedConfig,
+  keyErasureConfig,
   keyIndexConfig,
   keyPartitionerConfig,
 } from "../../../contracts/operations/keys.ts";
@@ -331,12 +332,20 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "Whether compaction has removed records, so that a read of a key's history is partial. Pyralog sets it when a topic stops being compacted, and a mirror copies it.",
   ),
   setting(
+    keyErasureConfig,
+    "boolean",
+    "false",
+    any,
+    [],
+    "Whether the records of a key can be erased. It cannot be turned off again. The nodes then store the whole topic and an index of its keys, and it cannot be compacted or hold a queue's jobs or dead letters.",
+  ),
+  setting(
     keyIndexConfig,
     "string",
     "auto",
     oneOf("auto", "true", "false"),
     [],
-    "Whether the topic has an index of its keys, so that a read of a key needs no scan. With 'auto', it has one if it has pyralog.key.partitioner=murmur2 and holds no queue's jobs.",
+    "Whether the topic has an index of its keys, so that a read of a key needs no scan. With 'auto', it has one if it has pyralog.key.erasure=true, or has pyralog.key.partitioner=murmur2 and holds no queue's jobs.",
   ),
   setting(
     keyPartitionerConfig,
@@ -522,11 +531,17 @@ export const featureConfigs: ReadonlySet<string> = new Set([
   delayBytesMaxConfig,
   delayPausedConfig,
   keyCompactedConfig,
+  keyErasureConfig,
   keyIndexConfig,
   keyPartitionerConfig,
 ]);
 
-export const release11Configs = [offsetGapsConfig, allDelaysPausedConfig, keyCompactedConfig];
+export const release11Configs = [
+  offsetGapsConfig,
+  allDelaysPausedConfig,
+  keyCompactedConfig,
+  keyErasureConfig,
+];
 
 /** Returns an error message if these topic or broker configs need a higher feature level, otherwise null. */
 export function validateConfigLevels(

@@ -361,7 +361,7 @@ export abstract class MetadataView {
     return (
       configs?.compacts === true ||
       configs?.wasCompacted === true ||
-      this.prefixOf(slot).cleanedAt > 0
+      (this.prefixOf(slot).cleanedAt > 0 && configs?.isErasable !== true)
     );
   }
   /** Empty for a partition that was never indexed, or is deleted. */

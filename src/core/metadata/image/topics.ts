@@ -197,6 +197,10 @@ export class Topic {
   get compacts(): boolean {
     return this.configs.compacts;
   }
+  /** Whether the cleaner's passes move the log into chunks, which then stay on the nodes. */
+  get isCleaned(): boolean {
+    return this.configs.compacts || this.configs.isErasable;
+  }
   get deletes(): boolean {
     return this.configs.deletes && !this.holdsOwnState;
   }

@@ -7,6 +7,7 @@ import { keyCompactedConfig } from "../../../contracts/operations/keys.ts";
 import { ConfigResource, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { Topic } from "../image/topics.ts";
+import { pinCleanupPolicy } from "./erasable_topics.ts";
 
 type Values = ReadonlyMap<string, string>;
 
@@ -43,8 +44,11 @@ export function addKeyedConfigs(
     if ((becomesLedger || isLost) && !next[overrides]) after.set(name, "-1");
   }
 
-  if (topic === undefined || !topic.compacts || next.compacts) return;
-  // The partitions remember their compaction, but a mirror copies only records and configs.
+  pinCleanupPolicy(image, after);
+  if (topic === undefined || topic.configs.isErasable || next.compacts) return;
+  if (!topic.compacts && !next.isErasable) return;
+  // The partitions remember their compaction, but a mirror copies only records and configs, and the
+  // passes of an erasable topic leave the same trace.
   const hasRemoved = [...topic.partitionSlots()].some((slot) => image.prefixOf(slot).cleanedAt > 0);
   if (hasRemoved && image.featureLevel >= release11Level) after.set(keyCompactedConfig, "true");
 }

@@ -43,6 +43,7 @@ import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 import { deleteRemoteData } from "./plan_remote.ts";
 import { addKeyedConfigs, checkDefaultCompaction, checkTopicCompaction } from "./keyed_topics.ts";
+import { validateErasureChange } from "./erasable_topics.ts";
 import { validateQueueChange } from "./queue_topics.ts";
 import { inheritedChangeOf, validateDelayConfigs } from "./delay_topics.ts";
 import { validateInternalChange } from "./internal_topics.ts";
@@ -285,6 +286,7 @@ function validateValues(
           validateDelayConfigs(change.name, after) ??
           validateInternalChange(image, change.name, after) ??
           validateMirrorChange(image, change.name, after) ??
+          validateErasureChange(image, change.name, after) ??
           validateQueueChange(image, change.name, after) ??
           validateTieringChange(image, change.name, after),
       );

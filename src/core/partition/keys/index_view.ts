@@ -30,6 +30,11 @@ export class IndexView {
     this.#parts = parts.filter(({ start, end }) => start < end);
   }
 
+  /** Returns a view in which `last` replaces every part that ends after its start. */
+  endingWith(last: IndexPart): IndexView {
+    return new IndexView([...this.#parts.filter(({ end }) => end <= last.start), last]);
+  }
+
   /** Returns the end of the unbroken range that includes `offset`, or `offset` if no part has it. */
   endFrom(offset: number): number {
     return this.#parts.reduce(

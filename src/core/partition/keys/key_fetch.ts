@@ -3,6 +3,9 @@
 //
 // It skips the markers that a reader's filter of aborted transactions relies on. So it removes the aborted
 // records itself, and its Fetch response lists none.
+//
+// A fetch of one key starts at the key's last erasure marker (ADR 415). A fetch of several keys only returns
+// their markers in order, because a compressed batch can hold both an erased key and another.
 
 import { concatBytes, elementAt, viewOf } from "../../../base/arrays.ts";
 import { offset } from "../../../base/ids.ts";
@@ -21,11 +24,13 @@ import {
   batchProducerId,
   batchRecordsCount,
 } from "../../../wire/batch.ts";
+import { isErasureBatch } from "../../../wire/erasure_markers.ts";
 import { KeyFilter, type KeyHints } from "../../../wire/key_filter.ts";
 import { digestOfKey } from "../../../wire/record_keys.ts";
 import { buildEmptyBatch } from "../../../wire/records.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
+import type { MarkerSearch } from "../erasure/marker_search.ts";
 import type { Client } from "../reads/client_lookups.ts";
 import type { Reads } from "../reads/reads.ts";
 import type { PartitionTransactions } from "../transactions/transactions.ts";
@@ -34,6 +39,7 @@ import type { KeyIndexes } from "./key_indexes.ts";
 
 interface Logs {
   readonly keyIndexes: KeyIndexes;
+  readonly markers: MarkerSearch;
   readonly reads: Reads;
   readonly transactions: PartitionTransactions;
 }
@@ -99,7 +105,7 @@ export class KeyFetch {
       const isCurrent = topic !== undefined && this.#isCurrent(part, topic);
       outcomes.push(
         isCurrent && (i === 0 || this.#hasBudget)
-          ? yield* this.#readPart(part, topic, parts.length === 1)
+          ? yield* this.#readVisible(part, topic, parts.length === 1)
           : nothing(part, "ok"),
       );
     }
@@ -118,6 +124,28 @@ export class KeyFetch {
       this.#env.now < this.#deadline &&
       this.#memory.amount < Math.max(1, this.#request.bytesMax)
     );
+  }
+
+  /** Leaves out the records before the key's last erasure marker. */
+  *#readVisible(part: ReadPart, topic: Topic, isOnly: boolean): Steps<ReadOutcome> {
+    const { keys, client } = this.#request;
+    const { slot, limit } = part;
+    let read = yield* this.#readPart(part, topic, isOnly);
+    if (!topic.configs.isErasable || keys.length > 1) return read;
+    // Most reads reach the limit, and have then met every marker of the key.
+    if (read.nextOffset > part.offset && read.nextOffset < limit) {
+      const { markers } = this.#logs;
+      const found = yield* markers.findLast(slot, keys, read.nextOffset, limit, ownerOf(client));
+      if (found === null || !this.#isCurrent(part, topic)) return nothing(part, "ok");
+      const marker = elementAt(found, 0);
+      if (marker !== null) {
+        read = yield* this.#readPart({ ...part, offset: offset(marker.offset) }, topic, isOnly);
+        if (read.nextOffset <= marker.offset) return nothing(part, read.status);
+      }
+    }
+    const last = [...batchesOf(read.records)].findLast((each) => isErasureBatch(viewOf(each), 0));
+    const start = last === undefined ? 0 : last.byteOffset - read.records.byteOffset;
+    return { ...read, records: read.records.subarray(start) };
   }
 
   *#readPart(part: ReadPart, topic: Topic, isOnly: boolean): Steps<ReadOutcome> {

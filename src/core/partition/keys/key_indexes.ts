@@ -10,7 +10,7 @@
 import { exponentialBackoffMs } from "../../../base/backoff.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
-import type { ChunkName, KeyQuery } from "../../../contracts/host/chunk_tasks.ts";
+import type { ChunkName } from "../../../contracts/host/chunk_tasks.ts";
 import { type KeyRun, runOffsetsMax, toRunId } from "../../../contracts/log/key_index.ts";
 import { compareIds, localEndOf } from "../../../contracts/log/prefix.ts";
 import type { Holding } from "../../../limits/budget.ts";
@@ -28,6 +28,7 @@ import type { RecordScan, RecordScans } from "../record_scan.ts";
 import { type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import { type IndexPart, IndexView } from "./index_view.ts";
 import { KeyTail } from "./key_tail.ts";
+import { withMarkerEntries } from "./marker_entries.ts";
 import { mergeRuns, RunReads, RunWriter } from "./run_files.ts";
 import { findStale, planMerge, withRun } from "./run_plan.ts";
 
@@ -107,7 +108,8 @@ export class KeyIndexes implements PartitionFeature {
   }
 
   #isIndexed({ configs, internal, delayTarget }: Topic): boolean {
-    const isWanted = configs.hasKeyIndex ?? (configs.isKeyed && !configs.hasHolds);
+    const isWanted =
+      configs.hasKeyIndex ?? (configs.isErasable || (configs.isKeyed && !configs.hasHolds));
     return isWanted && !internal && delayTarget === null;
   }
 
@@ -127,10 +129,7 @@ export class KeyIndexes implements PartitionFeature {
         end: run.end,
         find: (query) => led.reads.read(run, query),
       }));
-    if (tail !== null) {
-      const from = Math.max(tail.start, this.#endOf(slot));
-      parts.push({ start: from, end: tail.end, find: (query) => findInTail(tail, from, query) });
-    }
+    if (tail !== null) parts.push(tail.partFrom(Math.max(tail.start, this.#endOf(slot))));
     return new IndexView(this.#scheduler.led.get(slot) === led ? parts : []);
   }
 
@@ -210,7 +209,7 @@ export class KeyIndexes implements PartitionFeature {
     const reads: RunReads = new RunReads(this.#env, chunks, slot, isCurrent, () =>
       this.onChange(slot),
     );
-    const scan = scans.open(slot, nodeOwner, isCurrent);
+    const scan = withMarkerEntries(scans.open(slot, nodeOwner, isCurrent), "all");
     this.#scheduler.add(slot, topic, {
       scan,
       reads,
@@ -327,7 +326,8 @@ export class KeyIndexes implements PartitionFeature {
         /** Of the first record that does not fit. */
         let fullAt = Infinity;
         const next = yield* led.scan.readKeys(end, target, (digest, offset) => {
-          if (pairs.length < 2 * countMax) pairs.push(digest, offset);
+          // All entries of an erasure marker go into one run.
+          if (pairs.length < 2 * countMax || pairs.at(-1) === offset) pairs.push(digest, offset);
           else fullAt = Math.min(fullAt, offset);
         });
         if (next === null) return `offset ${end} cannot be read; check "pyralog health"`;
@@ -420,10 +420,4 @@ export class KeyIndexes implements PartitionFeature {
       },
     });
   }
-}
-
-/** Another reader may have dropped the start of the tail, if a run has replaced it. */
-function* findInTail(tail: KeyTail, from: number, query: KeyQuery): Steps<Float64Array | null> {
-  yield (resume) => resume();
-  return tail.start <= from ? tail.find(query) : null;
 }

@@ -123,7 +123,8 @@ export class KeyPlacement implements PartitionFeature {
     const end = logs.highWatermarkOf(slot);
     const scan = logs.scans.open(slot, nodeOwner);
     let isMisplaced = false;
-    const visit = (hash: number, _: number, timestamp: number): void => {
+    const visit = (hash: number, _: number, timestamp: number, isMarker: boolean): void => {
+      if (isMarker) return;
       const isRecent = timestamp > this.#env.wall - sampleAgeMsMax;
       isMisplaced ||= isRecent && counts.every((count) => hash % count !== partition);
     };

@@ -7,6 +7,7 @@ import { countLeading, elementAt, ensureCapacity, f64At } from "../../../base/ar
 import { Signal, type Steps } from "../../../base/steps.ts";
 import type { KeyQuery } from "../../../contracts/host/chunk_tasks.ts";
 import type { RecordScan } from "../record_scan.ts";
+import type { IndexPart } from "./index_view.ts";
 
 /** For one lookup: about 16 MiB. Later lookups continue. */
 const readsMax = 64;
@@ -53,6 +54,17 @@ export class KeyTail {
     }
     this.#isLoading = false;
     this.#loaded.notify();
+  }
+
+  /** What the tail has now from this offset on, as a part of an index. */
+  partFrom(start: number): IndexPart {
+    return { start, end: this.end, find: (query) => this.#findFrom(start, query) };
+  }
+
+  /** Another reader may have dropped the start of the tail, if a run has replaced it. */
+  *#findFrom(start: number, query: KeyQuery): Steps<Float64Array | null> {
+    yield (resume) => resume();
+    return this.start <= start ? this.find(query) : null;
   }
 
   /** Like the query of a run. */

@@ -174,7 +174,11 @@ export class KeyVersions implements PartitionFeature {
     const { image } = this.#env;
     const start = this.#logs.logStartOf(slot);
     const { end, cleanedAt } = image.prefixOf(slot);
-    const isCompacted = cleanedAt > 0 || image.slotTopic(slot)?.compacts === true;
+    const configs = image.slotTopic(slot)?.configs;
+    // An erasure leaves its marker, so a key's last record stays.
+    const isCompacted = configs?.isErasable
+      ? configs.wasCompacted
+      : cleanedAt > 0 || configs?.compacts === true;
     return { start, intactFrom: Math.max(start, isCompacted ? end : 0) };
   }
 

@@ -12,7 +12,7 @@ import type { TopicId } from "../../../base/ids.ts";
 import type { Action } from "../../../contracts/access/acls.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
-import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
+import { keyErasureConfig, keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import {
   type ClusterImage,
@@ -200,6 +200,7 @@ export function validateDeclaration(
   const problem =
     image.configs.validateGroupConfigs(new Map([...own, ...changes])) ??
     image.configs.validateTopicConfigs(topicConfigs) ??
+    validateUnerasable(queue, topicConfigs) ??
     (isTracked(new Map([...own, ...changes])) ? validateTracking(queue, request) : null) ??
     (allowed?.trim().toLowerCase() === "true" ? null : validateCleanup(queue, topicConfigs)) ??
     (name === "" ? null : validateDeadLetterChoice(queue, name));
@@ -261,6 +262,11 @@ function validateTracking(queue: DeclaredQueue, request: DeclareQueueRequest): s
     : null;
 }
 
+function validateUnerasable(queue: DeclaredQueue, topicConfigs: Values): string | null {
+  if (!queue.image.configs.topicConfigs(topicConfigs).isErasable) return null;
+  return `topic ${queue.topic} cannot have a queue, because it has ${keyErasureConfig}=true, and a queue keeps state and dead letters of its jobs; use a consumer group, or another topic`;
+}
+
 function validateCleanup(queue: DeclaredQueue, topicConfigs: Values): string | null {
   if (!queue.image.configs.topicConfigs(topicConfigs).compacts) return null;
   return `compaction of topic ${queue.topic} would delete an unfinished job once its key has a newer one; to accept that, declare the queue with allowCompaction (--allow-compaction)`;
@@ -283,8 +289,9 @@ function validateDeadLetterChoice(queue: DeclaredQueue, name: string): string | 
 
 /** A group that an operator has set up by hand keeps Kafka's behavior, and `doctor` names it. */
 function validateFirstUse(queue: DeclaredQueue): string | null {
-  if (groupConfigsOf(queue).has(QueueConfig.deadLetterTopic)) return null;
   const { configs } = queue.image;
+  const erasable = validateUnerasable(queue, configs.of(ConfigResource.topic, queue.topic));
+  if (erasable !== null || groupConfigsOf(queue).has(QueueConfig.deadLetterTopic)) return erasable;
   if (configs.shareRules(queue.group).allowsCompaction) return null;
   return validateCleanup(queue, configs.of(ConfigResource.topic, queue.topic));
 }

@@ -133,7 +133,7 @@ export class KeySupplier implements Supplier {
     if (count === 0 || rules.isTracked) return 0;
     const wasDirty = state.isDirty;
     state.cache.bytesMax = Math.min(cacheBytesMax, caches.fairBytes);
-    state.isCompacted = host.image.slotTopic(slot)?.compacts === true;
+    state.isCompacted = host.image.slotTopic(slot)?.isCleaned === true;
     state.trim(host.partitions.logStartOf(slot), rules, host.now);
     state.takeRetries(count, rules, host.now);
     if (this.#page !== null && this.#hasRoom) state.scan(this.#page, count, rules);

@@ -89,7 +89,7 @@ export class OffsetSupplier implements Supplier {
       return null;
     }
     const wasDirty = state.isDirty;
-    state.isCompacted = host.image.slotTopic(slot)?.compacts === true;
+    state.isCompacted = host.image.slotTopic(slot)?.isCleaned === true;
     state.trim(host.partitions.logStartOf(slot));
     if (state.isDirty !== wasDirty) this.#partition.markChanged();
     const from = state.nextOffset(rules, host.now);

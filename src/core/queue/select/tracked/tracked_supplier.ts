@@ -65,7 +65,7 @@ export class TrackedSupplier implements Supplier {
     if (this.#checkTopic() !== null) return;
     const wasDirty = state.isDirty;
     state.cache.bytesMax = Math.min(cacheBytesMax, caches.fairBytes);
-    state.isCompacted = host.image.slotTopic(slot)?.compacts === true;
+    state.isCompacted = host.image.slotTopic(slot)?.isCleaned === true;
     state.trim(host.partitions.logStartOf(slot));
     state.prepare(rules, host.now);
     state.limitRows(this.#canCharge);
