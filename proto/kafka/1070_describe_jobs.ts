@@ -14,6 +14,7 @@ import {
   int64,
   partitionIndex,
   string,
+  struct,
 } from "../schema.ts";
 
 /** With `ids` or `offsets`, a request is about those jobs. Otherwise it is about one page of the queue. */
@@ -32,7 +33,7 @@ export const jobSelection = {
 
 export const DescribeJobs = api("DescribeJobs", {
   key: 1070,
-  versions: [0, 0],
+  versions: [0, 1],
   flexible: 0,
   request: {
     ...jobSelection,
@@ -42,6 +43,10 @@ export const DescribeJobs = api("DescribeJobs", {
     limit: int32.default(100),
     /** Whether each job has its `record`, for which a lookup must read the log. */
     includesRecords: bool,
+    /** While none of the `ids` has finished, the leader holds the request this long, or at most 5 seconds. */
+    waitMs: int32.since(1).ignorable(),
+    /** Unless it is 0, this request ends the wait of the caller's earlier request with the same number. */
+    waiterId: int64.since(1).ignorable(),
   },
   response: {
     errorCode: int16,
@@ -53,7 +58,7 @@ export const DescribeJobs = api("DescribeJobs", {
     jobs: array({
       /** -1 for an unknown ID. */
       offset: int64,
-      /** A `JobState`. */
+      /** A `JobState`. A client that does not know `removed` takes it for canceled. */
       state: int8,
       /** The deliveries that count, including a running one. */
       attempt: int8,
@@ -73,7 +78,7 @@ export const DescribeJobs = api("DescribeJobs", {
       finishedAt: int64,
       progress: bytes.nullable(),
       result: bytes.nullable(),
-      /** The size of a result that was too large to store, or 0. */
+      /** The size of a result that is missing, or 0. Above 16 KiB, it was too large. Otherwise it was deleted. */
       droppedResultBytes: int32,
       /** These three are set in a page, and with `includesRecords`, while the log has the job. */
       id: bytes.nullable(),
@@ -81,6 +86,14 @@ export const DescribeJobs = api("DescribeJobs", {
       timestamp: int64,
       /** Its key, value and headers, as a record batch encodes them. Null if they exceed 1 MiB. */
       record: bytes.nullable(),
+      /** Unix ms, or -1 unless the job is delayed. */
+      deliverAt: int64.since(1).default(-1).ignorable(),
+      /** Of a delayed job that is a schedule. It has either an interval, or an expression and a zone. */
+      schedule: struct({ everyMs: int64, cron: string.nullable(), timeZone: string.nullable() })
+        .nullable()
+        .default(null)
+        .since(1)
+        .ignorable(),
     }),
     /** Where the next page starts, or -1 after the last one. */
     nextOffset: int64,

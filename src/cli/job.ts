@@ -175,7 +175,9 @@ export async function get(
     Error: job.error,
     Value: job.value,
     Progress: job.progress,
-    Result: job.isResultDropped ? "too large to store" : job.result,
+    Result: job.isResultDropped
+      ? "not stored: too large, or displaced by newer results"
+      : job.result,
   };
   await showOne(
     format,

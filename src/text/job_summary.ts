@@ -4,12 +4,12 @@ import { count, exactDuration, roughDuration } from "./units.ts";
 
 export const jobStates = [
   ...(["delayed", "waiting", "running", "retrying"] as const),
-  ...(["done", "dead", "canceled"] as const),
+  ...(["done", "dead", "canceled", "removed"] as const),
 ] as const;
 export type JobStateName = (typeof jobStates)[number];
 
 export function isFinished(state: JobStateName): boolean {
-  return state === "done" || state === "dead" || state === "canceled";
+  return state === "done" || state === "dead" || state === "canceled" || state === "removed";
 }
 
 export function formatAttempt(job: { attempt: number; attempts: number | null }): string {

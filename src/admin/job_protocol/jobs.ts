@@ -54,7 +54,7 @@ export interface JobFacts {
   /** Of a delayed job. */
   readonly deliverAt: number | null;
   readonly schedule: ScheduleRule | null;
-  /** The job is done, but its result was too large to store. */
+  /** The job is done, but its result was too large to store, or newer results have displaced it. */
   readonly isResultDropped: boolean;
 }
 
@@ -68,6 +68,8 @@ export interface StoredJob extends JobFacts {
   /** JSON. */
   readonly progress: Uint8Array | null;
   readonly result: Uint8Array | null;
+  /** The size of a result that was dropped, or 0. */
+  readonly droppedResultBytes: number;
 }
 
 /** It must have exactly one of `id`, `key` and `offset`. */
@@ -100,6 +102,7 @@ type Entry = DescribeJobsResponse["jobs"][number];
 const encoder = new TextEncoder();
 const requestsPerPageMax = 64;
 const pageBytesMax = 1024 * 1024;
+const noWait = { waitMs: 0, waiterId: 0 };
 
 function invalidRequest(host: Pick<JobHost, "errorOf">, message: string): Error {
   return host.errorOf(ErrorCode.INVALID_REQUEST, "", message);
@@ -148,7 +151,7 @@ function describe(
   partition: number,
   fields: Partial<DescribeJobsRequest>,
 ): Promise<DescribeJobsResponse> {
-  const defaults = { states: 0, limit: jobsPerRequestMax, includesRecords: true };
+  const defaults = { states: 0, limit: jobsPerRequestMax, includesRecords: true, ...noWait };
   const request = { ...selectAll(queue, partition), ...defaults, ...fields };
   return host.atLeader({ topic: queue.topic, partition }, async (node) =>
     checkResult(
@@ -162,8 +165,8 @@ function describe(
 /** Returns null for an unknown job. A dropped duplicate counts as canceled. */
 function jobOf(entry: Entry, partition: number): StoredJob | null {
   if (entry.state === JobState.unknown) return null;
-  const state = jobStates.find((name) => name !== "delayed" && JobState[name] === entry.state);
-  const { offset, attempt, behind, key, progress, result } = entry;
+  const state = jobStates.find((name) => JobState[name] === entry.state);
+  const { offset, attempt, behind, key, progress, result, schedule } = entry;
   const timeOf = (time: number): number | null => (time < 0 ? null : time);
   return {
     state: state ?? "canceled",
@@ -178,9 +181,13 @@ function jobOf(entry: Entry, partition: number): StoredJob | null {
     behind: Math.max(0, behind),
     timestamp: entry.timestamp > 0 ? entry.timestamp : null,
     finishedAt: timeOf(entry.finishedAt),
-    deliverAt: null,
-    schedule: null,
+    deliverAt: timeOf(entry.deliverAt),
+    schedule: schedule && {
+      ...schedule,
+      everyMs: schedule.cron === null ? schedule.everyMs : null,
+    },
     isResultDropped: entry.droppedResultBytes > 0,
+    droppedResultBytes: entry.droppedResultBytes,
     key,
     record: entry.record && readPayload(entry.record),
     progress,
@@ -206,6 +213,7 @@ function delayedJobOf({ id, key, deliverAt, schedule, value, headers }: WaitingR
     deliverAt,
     schedule,
     isResultDropped: false,
+    droppedResultBytes: 0,
     key,
     record: { value, headers },
     progress: null,
@@ -228,18 +236,20 @@ export async function lookUpDelayedJob(host: JobHost, topic: string, id: string)
   return found && delayedJobOf(found);
 }
 
-/** Asks only the queue's leader, so the result lacks delayed jobs. It has an entry for each ID. */
+/** Asks only the queue's leader, so the result lacks delayed jobs. It has an entry for each ID. `wait` is as in DescribeJobs. */
 export async function lookUpQueuedJobs(
   host: JobHost,
   queue: QueueId,
   ids: readonly string[],
   includesRecords: boolean,
+  wait = noWait,
 ): Promise<(StoredJob | null)[]> {
   const found: (StoredJob | null)[] = [];
   while (found.length < ids.length) {
     const rest = ids.slice(found.length, found.length + jobsPerRequestMax);
     const request = { ids: rest.map((id) => idBytesOf(host, id)), includesRecords };
-    const { jobs } = await describe(host, queue, 0, request);
+    const waits = found.length === 0 && rest.length === ids.length;
+    const { jobs } = await describe(host, queue, 0, waits ? { ...request, ...wait } : request);
     if (jobs.length === 0)
       throw host.errorOf(ErrorCode.UNKNOWN_SERVER_ERROR, queue.topic, "the response has no job");
     for (const [i, entry] of jobs.entries()) {

@@ -53,7 +53,10 @@ export const jobProgressSchema = model("JobProgress", {
   state: oneOf(jobStates),
   progress: Type.Optional(Type.Unknown({ description: "What a running job has reported last." })),
   result: Type.Optional(Type.Unknown({ description: "What the worker has stored for the job." })),
-  isResultDropped: Type.Boolean({ description: "The job is done, but its result was too large." }),
+  isResultDropped: Type.Boolean({
+    description:
+      "The job is done, but its result was too large, or newer results have displaced it.",
+  }),
 });
 const { key, keyBase64, value, valueBase64, headers } = recordViewSchema.properties;
 export const jobSchema = model("Job", {

@@ -26,7 +26,7 @@ export interface JobStatus<T, Result = unknown> extends JobFacts {
 export class JobError extends Error {
   override readonly name = "JobError";
   /** After "timed-out", the job may still run. With "no-result", it is done. */
-  readonly kind: "dead" | "canceled" | "timed-out" | "no-result";
+  readonly kind: "dead" | "canceled" | "removed" | "timed-out" | "no-result";
   readonly id: string;
 
   constructor(kind: JobError["kind"], id: string, message: string, options?: ErrorOptions) {
@@ -51,7 +51,7 @@ async function decodeOrSkip(codec: ValueCodec, record: StoredJob["record"]): Pro
 }
 
 export async function statusOf<T, Result>(
-  { key, record, progress, result, ...facts }: StoredJob,
+  { key, record, progress, result, droppedResultBytes: _, ...facts }: StoredJob,
   valueCodec: ValueCodec,
   resultCodec: ValueCodec | null,
 ): Promise<JobStatus<T, Result>> {
@@ -76,16 +76,28 @@ export async function resultOf(
   if (job?.state === "dead")
     throw new JobError("dead", id, `has failed: ${job.error ?? "its error is unknown"}`);
   if (job?.state === "canceled") throw new JobError("canceled", id, "was canceled");
+  if (job?.state === "removed")
+    throw new JobError(
+      "removed",
+      id,
+      "was removed by a trim, retention or a reset before it finished",
+    );
   if (job?.state !== "done") {
     const unknown = job === null ? "it was never sent, or its outcome has expired" : null;
     const why = job ? `it is ${job.state}` : (unknown ?? "the cluster has not responded");
     throw new JobError("timed-out", id, `has no outcome after ${timeoutMs} ms: ${why}`);
   }
-  if (job.isResultDropped)
+  if (job.droppedResultBytes > resultBytesMax)
     throw new JobError(
       "no-result",
       id,
       `is done, but its result exceeded ${resultBytesMax} bytes; store it elsewhere, and return its address`,
+    );
+  if (job.isResultDropped)
+    throw new JobError(
+      "no-result",
+      id,
+      "is done, but its result has been deleted to make room for newer results; ask for it sooner, or raise retention.bytes of the queue's results topic",
     );
   if (job.result === null) {
     if (codec === null) return undefined;

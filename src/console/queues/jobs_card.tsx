@@ -131,7 +131,7 @@ function Details({ queue, job }: { queue: Queue; job: Job }) {
     ],
     Behind: job.behind === 0 ? null : `${plural(job.behind, "job")} of its key`,
     Progress: progress === undefined ? null : <code>{JSON.stringify(progress)}</code>,
-    Result: job.isResultDropped ? "Too large to store" : null,
+    Result: job.isResultDropped ? "Not stored: too large, or displaced by newer results" : null,
     Priority: job.priority,
     Due: timeOf(job.deliverAt),
     Sent: timeOf(job.timestamp),

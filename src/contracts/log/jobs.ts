@@ -44,7 +44,14 @@ export const JobState = {
   canceled: 32,
   /** It was dropped, because its ID had an unfinished job. */
   duplicate: 64,
+  /** A trim, retention or a reset has taken it away. This is the last bit of an int8. */
+  removed: -128,
+  /** It is no bit: only a lookup by ID reports it, and only from DescribeJobs v1 on. */
+  delayed: 3,
 } as const;
+
+export const finishedStates =
+  JobState.done | JobState.dead | JobState.canceled | JobState.duplicate | JobState.removed;
 
 export const JobAction = {
   /** Ends the backoff of a retrying job. */

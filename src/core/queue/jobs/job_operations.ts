@@ -13,8 +13,12 @@ import type { RecordPage } from "../select/record_page.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";
 import { LogCursor, searchJobs } from "./job_search.ts";
 
-type Job = DescribeJobsResponse["jobs"][number];
-type Described = Pick<DescribeJobsResponse, "jobs" | "nextOffset">;
+/** Its result is read after the request's save, if the results topic has it. */
+export type Job = DescribeJobsResponse["jobs"][number] & Pick<JobView, "storedResult">;
+export interface Described {
+  readonly jobs: readonly Job[];
+  readonly nextOffset: number;
+}
 
 const responseBytesMax = 1024 * 1024;
 const unfinishedStates = JobState.waiting | JobState.running | JobState.retrying;
@@ -38,13 +42,16 @@ function jobOf(
     id: (page && readJobHeaders(page.headers()).id?.slice()) ?? null,
     key: page?.key()?.slice() ?? null,
     timestamp: page?.timestamp ?? -1,
+    deliverAt: -1,
+    schedule: null,
     record: payload !== undefined && payload.length <= responseBytesMax ? payload.slice() : null,
   };
 }
 
-function sizeOf({ error, id, key, progress, record, result }: Job): number {
+function sizeOf({ error, id, key, progress, record, result, storedResult }: Job): number {
   const fields = [id, key, progress, record, result];
-  return fields.reduce((sum, field) => sum + (field?.length ?? 0), 64 + error.length);
+  const size = 64 + error.length + (storedResult?.size ?? 0);
+  return fields.reduce((sum, field) => sum + (field?.length ?? 0), size);
 }
 
 export function* describeJobs(

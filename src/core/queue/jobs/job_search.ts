@@ -3,7 +3,7 @@
 
 import { hasBytesAt } from "../../../base/arrays.ts";
 import type { Steps } from "../../../base/steps.ts";
-import { JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
+import { finishedStates, JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { digestOfKey } from "../../../wire/record_keys.ts";
 import type { JobView } from "../select/job_view.ts";
 import { RecordPage } from "../select/record_page.ts";
@@ -11,7 +11,6 @@ import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts
 
 const readsMax = 32;
 const readBytes = 128 * 1024;
-const finishedStates = JobState.done | JobState.dead | JobState.canceled | JobState.duplicate;
 
 /** Moves through the log, forward or back, and reads a page where necessary. */
 export class LogCursor {

@@ -1,5 +1,12 @@
 // What a selector reports of a single job.
 
+/** Where the results topic has a result, and the key that its record must have. */
+export interface StoredResult {
+  readonly offset: number;
+  readonly size: number;
+  readonly key: Uint8Array;
+}
+
 /** One job, as DescribeJobs reports it. */
 export interface JobView {
   readonly offset: number;
@@ -16,6 +23,8 @@ export interface JobView {
   readonly progress: Uint8Array | null;
   readonly result: Uint8Array | null;
   readonly droppedResultBytes: number;
+  /** In the place of `result`, until that is read. */
+  readonly storedResult: StoredResult | null;
 }
 
 export function jobView(offset: number, state: number): JobView {
@@ -33,5 +42,6 @@ export function jobView(offset: number, state: number): JobView {
     progress: null,
     result: null,
     droppedResultBytes: 0,
+    storedResult: null,
   };
 }

@@ -3,6 +3,8 @@
 
 import type { DeliveryRules } from "../attempt.ts";
 import type { JobView } from "./job_view.ts";
+import type { IdDigest } from "./tracked/job_options.ts";
+import type { Outcomes } from "./tracked/outcomes.ts";
 
 export interface TrackedJobs {
   /** The queue has decided on every job below this offset. */
@@ -11,16 +13,13 @@ export interface TrackedJobs {
   readonly readOffset: number;
   /** Whether the scan has stopped, because the table has no memory to grow. */
   readonly isTableFull: boolean;
-  readonly outcomes: {
-    ofOffsets(offsets: readonly number[]): Map<number, JobView>;
-    /** The lowest `countMax` offsets from `from` on that have an outcome in one of the states. */
-    list(states: number, from: number, countMax: number): number[];
-  };
+  readonly outcomes: Omit<Outcomes, "add">;
 
   /** Whether a job waits only for a worker, or for a limit of the whole queue. */
   hasNext(rules: DeliveryRules): boolean;
   /** False for an offset that is not scanned yet. */
   isUnfinished(offset: number): boolean;
+  digestOf(id: Uint8Array): IdDigest;
   /** The unfinished jobs of an ID, first to last. The table must be complete. */
   offsetsOf(id: Uint8Array): number[];
   /** For each ID, its first job that may still run, or else its latest outcome. */

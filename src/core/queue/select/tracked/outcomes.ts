@@ -1,303 +1,396 @@
-// How the latest jobs of a tracked queue have ended, with their results and errors. Outcomes are appended to
-// *rings* of pages, which forget their oldest page when they are full. Dead jobs and duplicates have rings
-// of their own, so that no kind of outcome displaces the others.
+// How the latest jobs of a tracked queue have ended, with their errors and the addresses of their results
+// (ADR 405). Outcomes are appended to *rings* of pages, which forget their oldest page when they are full.
 //
-// There is no index, because most lookups are about the newest pages. One pass serves a whole request.
-//
-// Invariant: an ID never shows an earlier outcome because a later one has expired. So a dead outcome has its
-// ID only while the ID has no later outcome, and it leaves an `unknown` outcome in the main ring.
+// Invariants:
+// - An ID never shows an earlier outcome because a later one was forgotten. So a dead or removed outcome has
+//   its ID only while the ID has no later outcome, and an `unknown` entry hides the ID's earlier ones in the
+//   main ring. For the same reason, a ring has no gap: a load drops the pages before a missing one.
+// - A job finishes at most once between two loads, and a loaded page takes no outcomes. So of two outcomes
+//   at an offset, the later one is in the page with the higher sequence.
 
-import { concatBytes, elementAt, viewOf } from "../../../../base/arrays.ts";
+import { elementAt, viewOf } from "../../../../base/arrays.ts";
 import { JobState, resultBytesMax, TrackedPageKind } from "../../../../contracts/log/jobs.ts";
+import {
+  addressAt,
+  addressBytes,
+  AttemptFlag,
+  entryEnd,
+  Field,
+  firstEntryAt,
+  hasAddress,
+  hasResultFlag,
+  linkedPageBytes,
+  linkOf,
+  moveOutcomes,
+  noAddress,
+  outcomeKeptMs,
+  resultSizeAt,
+  Ring,
+  sequenceOf,
+  withoutResults,
+  writeAddress,
+  writeLinkedPage,
+} from "../../../../contracts/log/outcome_pages.ts";
 import type { StoredPage } from "../../store/backoff_page.ts";
 import { type JobView, jobView } from "../job_view.ts";
+import { HeldResults, resultKeyOf } from "./held_results.ts";
 import { type IdDigest, none } from "./job_options.ts";
-import { newPage, pageHeaderBytes, type Pages, pagesOfKind } from "./pages.ts";
+import { type Entry, OutcomePage, outcomePageBytes, OutcomeRing } from "./outcome_ring.ts";
+import { type Pages, pagesOfKind } from "./pages.ts";
 
-interface Page {
-  readonly id: number;
-  readonly bytes: Uint8Array;
-  readonly view: DataView;
-  length: number;
-  /** Of its outcomes. */
-  offsetMin: number;
-  offsetMax: number;
-  finishedAt: number;
-  readonly encode: () => Uint8Array;
+/** What an ID's order depends on, without the job's error or result. */
+export interface OutcomeMark {
+  /** `none` if the job was not in the log. */
+  readonly offset: number;
+  /** `unknown` if only this mark remains of a dead or removed job. */
+  readonly state: number;
+  /** As in the job that `add` was given. */
+  readonly isChecked: boolean;
 }
 
-interface Ring {
-  /** Oldest first. */
-  readonly pages: Page[];
-  bytes: number;
-  readonly bytesMax: number;
-}
-
-/** A page has its ring and its sequence number, and then its outcomes. */
-const ringAt = pageHeaderBytes;
-const sequenceAt = pageHeaderBytes + 1;
-const firstAt = pageHeaderBytes + 9;
-/** An outcome has these fields, and then `size` bytes of its result or error. */
-const Field = {
-  offset: 0,
-  id: 8,
-  idCheck: 16,
-  time: 20,
-  state: 28,
-  attempt: 29,
-  size: 30,
-} as const;
-const fieldsBytes = 32;
-/** In `state`: it has a result, which may be empty. In `attempt`: it has only the size of its result. */
-const flag = 128;
-
-const pageBytes = 4096;
-const mainRing = 0;
-const deadRing = 1;
-const duplicateRing = 2;
-const ringBytes = [8 * 1024 * 1024, 1024 * 1024, 1024 * 1024];
-/** A ring may have this size even if memory is short. */
-const ringBytesMin = 64 * 1024;
-const keptMs = 86_400_000;
+const mebibyte = 1024 * 1024;
+/** By `Ring`. */
+const ringBytesMax = [8 * mebibyte, mebibyte, mebibyte, 2 * mebibyte];
+/** Of the results that have no results topic to go to. */
+const heldBytesMax = 8 * mebibyte;
+const newPageBytes = 256;
+const removedValue = new Uint8Array(1);
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
-function after(view: DataView, at: number): number {
-  return at + fieldsBytes + view.getUint16(at + Field.size);
+function ringOf(state: number, offset: number): number {
+  if (state === JobState.removed && offset !== none) return Ring.removed;
+  if (state === JobState.dead) return Ring.dead;
+  return state === JobState.duplicate ? Ring.duplicate : Ring.main;
 }
 
-/**
- * Returns a copy of a page with other offsets. It lacks the outcomes that `move` maps to `none`. A job
- * that was canceled while it was delayed has that offset already, and stays.
- */
-export function moveOutcomes(bytes: Uint8Array, move: (offset: number) => number): Uint8Array {
-  const copy = new Uint8Array(bytes);
-  const view = viewOf(copy);
-  const parts = [copy.subarray(0, firstAt)];
-  for (let at = firstAt; at < copy.length; at = after(view, at)) {
-    const old = view.getFloat64(at);
-    const offset = old === none ? none : move(old);
-    view.setFloat64(at, offset);
-    if (offset !== none || old === none) parts.push(copy.subarray(at, after(view, at)));
-  }
-  return concatBytes(parts);
+function stateAt(view: DataView, at: number): number {
+  const state = view.getUint8(at + Field.state) % hasResultFlag;
+  const isRemoved = state === JobState.canceled && view.getUint16(at + Field.size) > 0;
+  return isRemoved ? JobState.removed : state;
 }
 
 export class Outcomes {
-  /** While the caller sets this, no ring grows. */
-  isMemoryShort = false;
+  /**
+   * Where the held results go. While they are `moving`, they leave before a save, so they do not count toward
+   * the size of a page. While they are `delayed`, they stay for now. Otherwise the oldest ones are given up.
+   */
+  resultFlow: "moving" | "delayed" | "none" = "none";
+  /** Called with the `id` of each job that finishes. */
+  onFinished: ((id: number) => void) | null = null;
+  readonly held = new HeldResults((page) => this.#onChange(page));
   readonly #store: Pages;
   /** Unix ms. */
   readonly #wall: () => number;
-  readonly #rings: readonly Ring[] = ringBytes.map((bytesMax) => ({
-    pages: [],
-    bytes: 0,
-    bytesMax,
-  }));
-  /** The dead outcomes that have their IDs, by `id`. */
-  readonly #dead = new Map<number, { readonly page: Page; readonly at: number }>();
+  readonly #end: number;
+  readonly #rings = ringBytesMax.map(() => new OutcomeRing());
+  readonly #main = elementAt(this.#rings, Ring.main);
+  /** The rings whose outcomes lose their ID to a later one. */
+  readonly #sides = [Ring.dead, Ring.removed].map((ring) => elementAt(this.#rings, ring));
   #nextSequence = 0;
 
   /** Drops the outcomes from offset `end` on, because the log has lost those jobs. */
   constructor(store: Pages, stored: readonly StoredPage[], end: number, wall: () => number) {
     this.#store = store;
     this.#wall = wall;
-    const sequenceOf = ({ bytes }: StoredPage): number => viewOf(bytes).getFloat64(sequenceAt);
-    const pages = pagesOfKind(stored, TrackedPageKind.outcomes);
-    for (const each of pages.sort((a, b) => sequenceOf(a) - sequenceOf(b))) {
-      const page = this.#addPage(each.id, each.bytes, each.bytes.length);
-      for (let at = firstAt; at < page.length; at = after(page.view, at)) this.#note(page, at);
-      this.#nextSequence = sequenceOf(each) + 1;
-      if (page.offsetMax < end) continue;
-      this.#removePage(elementAt(this.#rings, page.view.getUint8(ringAt)), -1);
-      const kept = moveOutcomes(each.bytes, (offset) => (offset < end ? offset : none));
-      const rest = this.#addPage(store.takeId(), kept, kept.length);
-      for (let at = firstAt; at < rest.length; at = after(rest.view, at)) this.#note(rest, at);
-      store.onChange(rest.id, rest.encode);
+    this.#end = end;
+    const pages = pagesOfKind(stored, TrackedPageKind.outcomes)
+      .map(({ id, bytes }) => ({ id, bytes, sequence: sequenceOf(bytes) }))
+      .sort((a, b) => a.sequence - b.sequence);
+    for (const { id, bytes, sequence } of pages) {
+      const link = linkOf(bytes);
+      const ring = elementAt(this.#rings, link.ring);
+      if (link.previous !== null && link.previous !== ring.pages.at(-1)?.sequence)
+        this.#evict(ring, 0);
+      const isCut = hasOffsetFrom(bytes, end);
+      const kept = isCut ? moveOutcomes(bytes, (offset) => (offset < end ? offset : none)) : bytes;
+      const results: { readonly at: number; readonly bytes: Uint8Array }[] = [];
+      const compact = withoutResults(kept, (at, result) =>
+        results.push({ at, bytes: new Uint8Array(result) }),
+      );
+      const page = new OutcomePage(id, sequence, compact, compact.length);
+      ring.addPage(page);
+      for (const result of results) this.held.add({ page, ...result });
+      if (isCut) this.#onChange(page);
+      this.#nextSequence = sequence + 1;
     }
-    for (const ring of this.#rings) this.#evict(ring, ring.bytesMax);
+    for (const [i, ring] of this.#rings.entries()) this.#evict(ring, elementAt(ringBytesMax, i));
   }
 
+  /** Its memory, without the held results. */
   get bytes(): number {
-    return this.#rings.reduce((sum, { bytes }) => sum + 1.1 * bytes, 96 * this.#dead.size);
+    return this.#rings.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
-  /** `value` is the result of a job that is done, or the error of a dead one. */
+  /**
+   * From this offset on, the finished jobs have their outcomes, as far as the pages can tell. They cannot
+   * tell of a forgotten job that had finished long before the jobs next to it.
+   */
+  get completeFrom(): number {
+    let lowest = this.#end;
+    let afterFull = 0;
+    for (const [i, { pages, pageBytes }] of this.#rings.entries()) {
+      for (const { offsetMin } of pages) lowest = Math.min(lowest, offsetMin);
+      const [oldest] = pages;
+      const size = pages.reduce((sum, page) => sum + this.held.sizeIn(page), pageBytes);
+      if (oldest !== undefined && 2 * size > elementAt(ringBytesMax, i))
+        afterFull = Math.max(afterFull, oldest.offsetMax + 1);
+    }
+    return Math.max(lowest, afterFull);
+  }
+
+  /**
+   * `value` is the result of a job that is done, or the error of a dead one. A duplicate does not become the
+   * outcome of its ID. A removed job with offset `none` does, and is kept as long as a job that is done.
+   */
   add(
     offset: number,
-    { id, idCheck }: IdDigest,
+    job: IdDigest & { readonly isChecked?: boolean },
     state: number,
     attempt: number,
     value: Uint8Array | string | null = null,
   ): void {
-    if (state === JobState.dead && id !== none)
-      this.add(offset, { id, idCheck }, JobState.unknown, 0);
+    const ring = ringOf(state, offset);
+    const marks = attempt + (job.isChecked === true ? AttemptFlag.isChecked : 0);
+    const isOutcomeOfId = job.id !== none && ring !== Ring.duplicate;
+    if (isOutcomeOfId) this.#supersede(job, offset, ring, marks);
     const given = typeof value === "string" ? encoder.encode(value) : value;
-    const isDropped = given !== null && given.length > resultBytesMax;
-    const size = isDropped ? 4 : (given?.length ?? 0);
-    const ring =
-      state === JobState.dead ? deadRing : state === JobState.duplicate ? duplicateRing : mainRing;
-    if (this.#dead.size > 0) this.#supersede(id);
-    const page = this.#pageWithRoom(ring, fieldsBytes + size);
+    if (state === JobState.removed)
+      this.#append(ring, offset, job, JobState.canceled, marks, removedValue);
+    else if (state === JobState.done && given !== null) this.#addResult(offset, job, marks, given);
+    else this.#append(ring, offset, job, state, marks, state === JobState.dead ? given : null);
+    if (isOutcomeOfId && (state !== JobState.removed || offset !== none)) this.onFinished?.(job.id);
+  }
+
+  #supersede(job: IdDigest, offset: number, ring: number, marks: number): void {
+    for (const side of this.#sides) {
+      const entry = side.ofId(job);
+      if (entry === undefined) continue;
+      entry.page.view.setFloat64(entry.at + Field.id, none);
+      this.#onChange(entry.page);
+    }
+    // A trim can remove a million jobs, whose entries must not displace the results.
+    const earlier = ring === Ring.removed ? this.#main.ofId(job) : undefined;
+    const earlierState = earlier ? stateAt(earlier.page.view, earlier.at) : JobState.unknown;
+    if (ring === Ring.dead || earlierState & (JobState.done | JobState.canceled))
+      this.#append(Ring.main, offset, job, JobState.unknown, marks, null);
+  }
+
+  #addResult(offset: number, job: IdDigest, marks: number, result: Uint8Array): void {
+    const { length } = result;
+    const { main } = Ring;
+    if (length <= addressBytes)
+      return void this.#append(main, offset, job, JobState.done + hasResultFlag, marks, result);
+    if (length > resultBytesMax) {
+      const size = Uint8Array.of(length >>> 24, length >>> 16, length >>> 8, length);
+      return void this.#append(
+        main,
+        offset,
+        job,
+        JobState.done,
+        marks + AttemptFlag.isTooLarge,
+        size,
+      );
+    }
+    const { page, at } = this.#append(main, offset, job, JobState.done, marks, result, true);
+    writeAddress(page.view, at, noAddress, length);
+    this.held.add({ page, at, bytes: result });
+    if (this.resultFlow === "none") this.held.shrink(heldBytesMax);
+  }
+
+  /** With `isHeld`, the entry only gets room for the address of `value`. */
+  #append(
+    index: number,
+    offset: number,
+    { id, idCheck }: IdDigest,
+    state: number,
+    marks: number,
+    value: Uint8Array | null,
+    isHeld = false,
+  ): Entry {
+    const ring = elementAt(this.#rings, index);
+    const size = isHeld ? addressBytes : (value?.length ?? 0);
+    let page = ring.pages.at(-1);
+    const heldSize =
+      page === undefined || this.resultFlow === "moving"
+        ? 0
+        : this.held.sizeIn(page) + (value?.length ?? 0) - size;
+    if (!page?.isOpen || page.length + heldSize + Field.value + size > outcomePageBytes)
+      page = this.#openPage(index);
+    ring.reserve(Field.value + size);
     const { view, length: at } = page;
     view.setFloat64(at + Field.offset, offset);
     view.setFloat64(at + Field.id, id);
     view.setInt32(at + Field.idCheck, idCheck);
     view.setFloat64(at + Field.time, this.#wall());
-    view.setUint8(at + Field.state, state + (value instanceof Uint8Array && !isDropped ? flag : 0));
-    view.setUint8(at + Field.attempt, attempt + (isDropped ? flag : 0));
+    view.setUint8(at + Field.state, state);
+    view.setUint8(at + Field.attempt, marks);
     view.setUint16(at + Field.size, size);
-    if (isDropped) view.setUint32(at + fieldsBytes, given.length);
-    else if (given !== null) page.bytes.set(given, at + fieldsBytes);
-    page.length = after(view, at);
-    this.#note(page, at);
-    this.#store.onChange(page.id, page.encode);
+    if (value !== null && !isHeld) page.bytes.set(value, at + Field.value);
+    ring.append();
+    this.#onChange(page);
+    return { page, at };
+  }
+
+  #openPage(index: number): OutcomePage {
+    const ring = elementAt(this.#rings, index);
+    const previous = ring.pages.at(-1)?.sequence ?? none;
+    this.#evict(ring, elementAt(ringBytesMax, index) - outcomePageBytes);
+    const sequence = this.#nextSequence++;
+    const bytes = new Uint8Array(newPageBytes);
+    writeLinkedPage(bytes, { ring: index, sequence, previous, time: this.#wall() });
+    const page = new OutcomePage(this.#store.takeId(), sequence, bytes, linkedPageBytes);
+    page.isOpen = true;
+    ring.addPage(page);
+    return page;
+  }
+
+  #onChange(page: OutcomePage): void {
+    this.#store.onChange(page.id, () => this.held.encode(page));
+  }
+
+  /** The state of the ID's latest outcome, or `unknown`. */
+  stateOf(digest: IdDigest): number {
+    return this.latestOf(digest)?.state ?? JobState.unknown;
+  }
+
+  latestOf(digest: IdDigest): OutcomeMark | undefined {
+    return this.#markOf(this.#entryOf(digest));
+  }
+
+  /** The latest duplicate that was added with this ID. */
+  latestDuplicateOf(digest: IdDigest): OutcomeMark | undefined {
+    return this.#markOf(elementAt(this.#rings, Ring.duplicate).ofId(digest));
   }
 
   /** The latest outcome of each ID that has one, by `id`. */
   ofIds(digests: readonly IdDigest[]): Map<number, JobView> {
     const found = new Map<number, JobView>();
-    const missing = new Map<number, number>();
-    for (const { id, idCheck } of digests) {
-      const dead = this.#dead.get(id);
-      if (dead?.page.view.getInt32(dead.at + Field.idCheck) === idCheck)
-        this.#collect(found, id, dead.page, dead.at);
-      else missing.set(id, idCheck);
-    }
-    const checks = new Set(missing.values());
-    const { pages } = elementAt(this.#rings, mainRing);
-    for (let index = pages.length - 1; index >= 0 && missing.size > 0; index -= 1) {
-      const page = elementAt(pages, index);
-      const { view } = page;
-      const matches = [];
-      for (let at = firstAt; at < page.length; at = after(view, at))
-        if (checks.has(view.getInt32(at + Field.idCheck))) matches.push(at);
-      for (const at of matches.reverse()) {
-        const id = view.getFloat64(at + Field.id);
-        if (missing.delete(id)) this.#collect(found, id, page, at);
-      }
+    for (const digest of digests) {
+      const view = this.#viewOf(this.#entryOf(digest));
+      if (view !== undefined) found.set(digest.id, view);
     }
     return found;
+  }
+
+  /** After a reset, a job can finish again. This is its latest outcome. */
+  at(offset: number): JobView | undefined {
+    let latest: Entry | undefined;
+    for (const ring of this.#rings) {
+      const entry = ring.atOffset(offset);
+      if (entry !== undefined && entry.page.sequence > (latest?.page.sequence ?? none))
+        latest = entry;
+    }
+    return this.#viewOf(latest);
   }
 
   /** By offset. */
   ofOffsets(offsets: readonly number[]): Map<number, JobView> {
     const found = new Map<number, JobView>();
-    const missing = new Set(offsets);
-    const min = Math.min(...missing);
-    const max = Math.max(...missing);
-    for (const { pages } of this.#rings)
-      for (let index = pages.length - 1; index >= 0 && missing.size > 0; index -= 1) {
-        const page = elementAt(pages, index);
-        if (page.offsetMax < min || page.offsetMin > max) continue;
-        for (let at = firstAt; at < page.length; at = after(page.view, at)) {
-          const offset = page.view.getFloat64(at);
-          const isKnown = page.view.getUint8(at + Field.state) !== JobState.unknown;
-          if (isKnown && missing.delete(offset)) this.#collect(found, offset, page, at);
-        }
-      }
+    for (const offset of offsets) {
+      const view = this.at(offset);
+      if (view !== undefined) found.set(offset, view);
+    }
     return found;
   }
 
-  /** The lowest `countMax` offsets from `from` on that have an outcome in one of the states. */
+  /**
+   * The lowest `countMax` offsets from `from` on that have an outcome in one of the states. That need not be
+   * the offset's latest outcome.
+   */
   list(states: number, from: number, countMax: number): number[] {
     let offsets: number[] = [];
     let limit = Infinity;
     const cut = (): void => {
-      offsets = offsets.sort((a, b) => a - b).slice(0, countMax);
+      offsets = [...new Set(offsets)].sort((a, b) => a - b).slice(0, countMax);
       limit = offsets[countMax - 1] ?? Infinity;
     };
-    for (const { view, length, offsetMin, offsetMax } of this.#rings.flatMap(
-      (ring) => ring.pages,
-    )) {
-      if (offsetMax < from || offsetMin > limit) continue;
-      for (let at = firstAt; at < length; at = after(view, at)) {
-        const offset = view.getFloat64(at);
-        if (from <= offset && offset < limit && view.getUint8(at + Field.state) & states & ~flag)
-          offsets.push(offset);
+    for (const { pages } of this.#rings)
+      for (const { view, length, offsetMin, offsetMax } of pages) {
+        if (offsetMax < from || offsetMin > limit) continue;
+        for (let at = firstEntryAt; at < length; at = entryEnd(view, at)) {
+          const offset = view.getFloat64(at);
+          if (from <= offset && offset < limit && stateAt(view, at) & states) offsets.push(offset);
+        }
+        if (offsets.length > 2 * countMax) cut();
       }
-      if (offsets.length > 2 * countMax) cut();
-    }
     cut();
     return offsets;
   }
 
-  /** Adds an outcome to `found`, unless it has expired. */
-  #collect(found: Map<number, JobView>, key: number, { view, bytes }: Page, at: number): void {
-    const finishedAt = view.getFloat64(at + Field.time);
-    const state = view.getUint8(at + Field.state);
-    const attempt = view.getUint8(at + Field.attempt);
-    if (state === JobState.unknown || finishedAt + keptMs <= this.#wall()) return;
-    const value = bytes.subarray(at + fieldsBytes, after(view, at));
-    found.set(key, {
-      ...jobView(view.getFloat64(at), state % flag),
-      attempt: attempt % flag,
-      finishedAt,
-      error: state === JobState.dead ? decoder.decode(value) : "",
-      result: state >= flag ? value : null,
-      droppedResultBytes: attempt >= flag ? view.getUint32(at + fieldsBytes) : 0,
-    });
+  /** Forgets the oldest outcomes. Each ring keeps its part of `bytesMax`, and leaves the others what it does not use. */
+  shrink(bytesMax: number): void {
+    const weightOf = (i: number): number =>
+      elementAt(this.#rings, i).bytes / elementAt(ringBytesMax, i);
+    while (this.bytes > bytesMax) {
+      const fullest = [...this.#rings.keys()].reduce((a, b) => (weightOf(b) > weightOf(a) ? b : a));
+      this.#removeOldest(elementAt(this.#rings, fullest));
+    }
   }
 
-  #supersede(id: number): void {
-    const dead = this.#dead.get(id);
-    if (dead === undefined) return;
-    this.#dead.delete(id);
-    dead.page.view.setFloat64(dead.at + Field.id, none);
-    this.#store.onChange(dead.page.id, dead.page.encode);
+  #entryOf(digest: IdDigest): Entry | undefined {
+    for (const side of this.#sides) {
+      const entry = side.ofId(digest);
+      if (entry !== undefined) return entry;
+    }
+    return this.#main.ofId(digest);
   }
 
-  #note(page: Page, at: number): void {
-    const { view } = page;
-    const offset = view.getFloat64(at);
-    const id = view.getFloat64(at + Field.id);
-    page.offsetMin = Math.min(page.offsetMin, offset);
-    page.offsetMax = Math.max(page.offsetMax, offset);
-    page.finishedAt = view.getFloat64(at + Field.time);
-    if (id !== none && view.getUint8(ringAt) === deadRing) this.#dead.set(id, { page, at });
+  #markOf(entry: Entry | undefined): OutcomeMark | undefined {
+    if (entry === undefined) return undefined;
+    const { view } = entry.page;
+    const { at } = entry;
+    if (view.getFloat64(at + Field.time) + outcomeKeptMs <= this.#wall()) return undefined;
+    const isChecked = (view.getUint8(at + Field.attempt) & AttemptFlag.isChecked) !== 0;
+    return { offset: view.getFloat64(at), state: stateAt(view, at), isChecked };
   }
 
-  #pageWithRoom(index: number, size: number): Page {
-    const ring = elementAt(this.#rings, index);
-    const last = ring.pages.at(-1);
-    if (last !== undefined && last.length + size <= last.bytes.length) return last;
-    const bytes = newPage(TrackedPageKind.outcomes, Math.max(pageBytes, firstAt + size));
-    bytes[ringAt] = index;
-    viewOf(bytes).setFloat64(sequenceAt, this.#nextSequence++);
-    const bytesMax = this.isMemoryShort ? Math.max(ringBytesMin, ring.bytes) : ring.bytesMax;
-    this.#evict(ring, bytesMax - bytes.length);
-    return this.#addPage(this.#store.takeId(), bytes, firstAt);
-  }
-
-  #addPage(id: number, bytes: Uint8Array, length: number): Page {
-    const page: Page = {
-      id,
-      bytes,
-      view: viewOf(bytes),
-      length,
-      offsetMin: Infinity,
-      offsetMax: -Infinity,
-      finishedAt: 0,
-      encode: () => bytes.slice(0, page.length),
+  #viewOf(entry: Entry | undefined): JobView | undefined {
+    const mark = this.#markOf(entry);
+    if (entry === undefined || mark === undefined || mark.state === JobState.unknown)
+      return undefined;
+    const { page, at } = entry;
+    const value = page.bytes.subarray(at + Field.value, entryEnd(page.view, at));
+    return {
+      ...jobView(mark.offset, mark.state),
+      attempt: page.view.getUint8(at + Field.attempt) % AttemptFlag.isChecked,
+      finishedAt: page.view.getFloat64(at + Field.time),
+      error: mark.state === JobState.dead ? decoder.decode(value) : "",
+      ...this.#resultOf(entry, value),
     };
-    const ring = elementAt(this.#rings, page.view.getUint8(ringAt));
-    ring.pages.push(page);
-    ring.bytes += bytes.length;
-    return page;
   }
 
-  #evict(ring: Ring, bytesMax: number): void {
-    const expiredAt = this.#wall() - keptMs;
-    while (ring.bytes > bytesMax || (ring.pages[0]?.finishedAt ?? Infinity) <= expiredAt)
-      this.#removePage(ring, 0);
+  #resultOf(entry: Entry, value: Uint8Array): Partial<JobView> {
+    const { view } = entry.page;
+    const { at } = entry;
+    if (view.getUint8(at + Field.state) >= hasResultFlag) return { result: value };
+    if (view.getUint8(at + Field.attempt) >= AttemptFlag.isTooLarge)
+      return { droppedResultBytes: view.getUint32(at + Field.value) };
+    if (!hasAddress(view, at)) return {};
+    const result = this.held.get(entry);
+    if (result !== undefined) return { result };
+    const offset = addressAt(view, at);
+    const size = resultSizeAt(view, at);
+    if (offset === noAddress) return { droppedResultBytes: size };
+    return { storedResult: { offset, size, key: resultKeyOf(entry) } };
   }
 
-  #removePage(ring: Ring, index: number): void {
-    const page = elementAt(ring.pages.splice(index, 1), 0);
-    ring.bytes -= page.bytes.length;
+  #evict(ring: OutcomeRing, bytesMax: number): void {
+    const expiredAt = this.#wall() - outcomeKeptMs;
+    while (ring.pageBytes > bytesMax || (ring.pages[0]?.finishedAt ?? Infinity) <= expiredAt)
+      this.#removeOldest(ring);
+  }
+
+  #removeOldest(ring: OutcomeRing): void {
+    const page = ring.removeOldest();
+    this.held.onPageRemoved(page);
     this.#store.remove(page.id);
-    if (page.view.getUint8(ringAt) !== deadRing) return;
-    for (let at = firstAt; at < page.length; at = after(page.view, at))
-      this.#dead.delete(page.view.getFloat64(at + Field.id));
   }
+}
+
+function hasOffsetFrom(page: Uint8Array, end: number): boolean {
+  const view = viewOf(page);
+  for (let at = firstEntryAt; at < page.length; at = entryEnd(view, at))
+    if (view.getFloat64(at + Field.offset) >= end) return true;
+  return false;
 }

@@ -3,6 +3,7 @@
 import type { ExportedShareState } from "../../../../../proto/records/exported_share_state.ts";
 import { elementAt } from "../../../../base/arrays.ts";
 import { TrackedPageKind } from "../../../../contracts/log/jobs.ts";
+import { moveOutcomes } from "../../../../contracts/log/outcome_pages.ts";
 import { type DeliveryState, RecordState } from "../../../../contracts/log/share.ts";
 import { type Attempt, hasFailed, loadAttempt, storedStateOf } from "../../attempt.ts";
 import {
@@ -19,7 +20,6 @@ import {
   packOptions,
   unpackOptions,
 } from "./job_options.ts";
-import { moveOutcomes } from "./outcomes.ts";
 import { Pages, pagesOfKind } from "./pages.ts";
 import { waitingIn, WaitingOffsets } from "./waiting_offsets.ts";
 

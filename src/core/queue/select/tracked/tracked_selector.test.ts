@@ -238,7 +238,7 @@ test("tracked selector: a job with an ID and a key of its own takes about 100 by
   expect((128 * queue.state.rangeCount) / count).toBeWithin(90, 105);
   for (let at = 1; at < count; at += 1) queue.state.cancel(at);
   expect(queue.take()).toEqual([0]);
-  expect(128 * queue.state.rangeCount - queue.state.outcomes.bytes).toBeLessThan(5000);
+  expect(128 * queue.state.rangeCount).toBeLessThan(5000);
   expect(queue.state.outcomes.list(JobState.canceled, 10, 3)).toEqual([10, 11, 12]);
 });
 

@@ -43,6 +43,7 @@ import {
 import type { TrackedJobs } from "../tracked_jobs.ts";
 import { JobCache } from "./job_cache.ts";
 import {
+  type IdDigest,
   IdHash,
   type JobOptions,
   noId,
@@ -163,7 +164,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   }
 
   get rangeCount(): number {
-    return Math.ceil((this.#places.bytes + this.outcomes.bytes) / 128);
+    return Math.ceil(this.#places.bytes / 128);
   }
 
   get canSwitch(): boolean {
@@ -593,7 +594,6 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   }
 
   #addOutcome(...outcome: Parameters<Outcomes["add"]>): void {
-    this.outcomes.isMemoryShort = this.isMemoryShort;
     this.outcomes.add(...outcome);
   }
 
@@ -616,6 +616,10 @@ export class TrackedSelector extends Selector implements TrackedJobs {
 
   #cancelAll(rows: readonly number[]): void {
     for (const row of rows) this.cancel(this.#places.table.offsetAt(row));
+  }
+
+  digestOf(id: Uint8Array): IdDigest {
+    return this.#hash.digestOf(id);
   }
 
   offsetsOf(id: Uint8Array, countMax = Infinity): number[] {
