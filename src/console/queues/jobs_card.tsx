@@ -37,7 +37,7 @@ interface Search {
 
 const tones = {
   ...({ delayed: "neutral", waiting: "neutral", running: "good", retrying: "warn" } as const),
-  ...({ done: "good", dead: "bad", canceled: "neutral" } as const),
+  ...({ done: "good", dead: "bad", canceled: "neutral", removed: "neutral" } as const),
 };
 const actions = {
   Retry: {
