@@ -63,6 +63,8 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
       repeated: int64,
       skipped: int64,
       isUpperBound: bool,
+      /** Canceled jobs and duplicates may be among the repeated ones. */
+      mayRunCanceled: bool.tag(0),
     })
       .nullable()
       .default(null)

@@ -34,6 +34,8 @@ export const ImportShareState = api("ImportShareState", {
        */
       ranges: array({ from: int64, to: int64 }),
       baseOffset: int64,
+      /** The other cluster has stopped, so no job has run since the export. */
+      isFinal: bool.tag(0),
     }),
   },
   response: {

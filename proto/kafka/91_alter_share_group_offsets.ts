@@ -28,6 +28,8 @@ export const AlterShareGroupOffsets = api("AlterShareGroupOffsets", {
         startOffset: offsetSaturated,
         /** A Pyralog extension: only finishes the records below the offset, and keeps the state of the others. */
         skipsAhead: bool.tag(extensionTag).ignorable(),
+        /** A Pyralog extension: proceeds although a tracked queue may run canceled jobs and duplicates. */
+        runsCanceled: bool.tag(extensionTag + 1).ignorable(),
       }),
     }),
   },

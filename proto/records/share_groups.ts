@@ -53,7 +53,13 @@ export const deliveryState = {
     .nullable()
     .default(null)
     .tag(20),
-  tracked: struct({ secret: array(int32), replayOffset: int64, recovery: int64 })
+  tracked: struct({
+    secret: array(int32),
+    replayOffset: int64,
+    recovery: int64,
+    decidedOffset: int64.tag(0),
+    droppedFrom: int64.default(-1).tag(1),
+  })
     .nullable()
     .default(null)
     .tag(21),

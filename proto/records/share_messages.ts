@@ -75,12 +75,17 @@ export const shareTables = {
       inFlight: int64,
       deadLetterFailure: string.tag(0),
       isFull: bool.tag(1),
+      /** The leader does not have the state, so only the stored one has the locks. */
+      isUnloaded: bool.tag(2),
+      /** The acquired records that the log has deleted, and those of them that have failed before. */
+      heldCount: int32.tag(3),
+      heldRetried: int32.tag(4),
     }),
   }),
   /** To the leader of the dead-letter partition in the envelope. */
   "dead-letters": table(5, "DeadLetters", { request: int64, owner: string, batch: bytes }),
   "dead-letters-written": table(6, "DeadLettersWritten", response),
-  /** From the coordinator to a leader: load this state, because its dead letters are not written yet. */
+  /** From the coordinator to a leader: load this state, because it has dead letters to write, locks, or was reset. */
   "share-resume": table(7, "ShareResume", { group: string, owner: string, stateId: string }),
   /** From a leader that is about to apply retention to a topic with holds. */
   "share-find-holder": table(8, "ShareFindHolder", { request: int64, group: string }),

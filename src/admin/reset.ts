@@ -54,6 +54,8 @@ export interface ResetRequest {
   /** TOPIC or TOPIC/PARTITION. Default: every partition of the topics in which the group has offsets. */
   readonly topics?: readonly string[] | undefined;
   readonly dryRun?: boolean | undefined;
+  /** Resets a tracked queue even to before the oldest canceled job or duplicate that it remembers. */
+  readonly runCanceled?: boolean | undefined;
 }
 
 export interface Reset {
@@ -102,7 +104,7 @@ function findConflict(offsets: readonly PlannedOffset[]): PartitionId | undefine
 export async function resetGroup(
   host: ResetHost,
   group: string,
-  { to, topics, dryRun = false }: ResetRequest,
+  { to, topics, dryRun = false, runCanceled = false }: ResetRequest,
 ): Promise<Reset> {
   const fail = (code: number, message: string) => host.errorOf(code, `group ${group}`, message);
   const offsetsOf = (name: string) => host.atCoordinator(name, (node) => groupOffsets(node, name));
@@ -186,7 +188,7 @@ export async function resetGroup(
     const offsets = reset.offsets.map((each) => {
       return { ...each, skipsAhead: each.before !== null && each.offset > each.before };
     });
-    await host.atCoordinator(group, (node) => alterShareOffsets(node, group, offsets));
+    await host.atCoordinator(group, (node) => alterShareOffsets(node, group, offsets, runCanceled));
   }
   if (queue.effects === null) {
     const warning =

@@ -89,6 +89,7 @@ export function addEffects(effects: readonly JobEffect[]): JobEffect {
     repeated: effects.reduce((sum, { repeated }) => sum + repeated, 0),
     skipped: effects.reduce((sum, { skipped }) => sum + skipped, 0),
     isUpperBound: effects.some(({ isUpperBound }) => isUpperBound),
+    mayRunCanceled: effects.some(({ mayRunCanceled }) => mayRunCanceled),
   };
 }
 
@@ -138,11 +139,12 @@ export async function fetchShareOffsets(node: Endpoint, group: string) {
   );
 }
 
-/** Sets the start offsets of a share group without members. */
+/** Sets the start offsets of a share group without members. See AlterShareGroupOffsets for the flags. */
 export async function alterShareOffsets(
   node: Endpoint,
   group: string,
   offsets: readonly (PartitionId & { readonly offset: number; readonly skipsAhead?: boolean })[],
+  runsCanceled = false,
 ): Promise<void> {
   const topics = [...Map.groupBy(offsets, ({ topic }) => topic)].map(([topicName, all]) => ({
     topicName,
@@ -150,6 +152,7 @@ export async function alterShareOffsets(
       partitionIndex: partitionIndex(each.partition),
       startOffset: each.offset === none ? none : offsetOf(each.offset),
       skipsAhead: each.skipsAhead ?? false,
+      runsCanceled,
     })),
   }));
   const response = await node.call("AlterShareGroupOffsets", { groupId: group, topics });

@@ -11,7 +11,6 @@ import {
   UnreachableError,
 } from "../client/client.ts";
 import { parseResetTarget, resetTargetForms } from "../admin/admin.ts";
-import { QueueConfig } from "../contracts/log/share.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import type { RedriveResult } from "../api/http/app.ts";
@@ -260,6 +259,7 @@ export interface ResetOptions {
   readonly allTopics?: boolean;
   readonly to: string;
   readonly dryRun?: boolean;
+  readonly runCanceled?: boolean;
 }
 
 async function parseSource(to: string): Promise<string | PartitionOffset[]> {
@@ -279,7 +279,7 @@ export async function reset(
   target: Target,
   format: Format,
   name: string,
-  { topic: topics, allTopics = false, to, dryRun = false }: ResetOptions,
+  { topic: topics, allTopics = false, to, dryRun = false, runCanceled }: ResetOptions,
 ): Promise<void> {
   if (allTopics && topics.length > 0) throw usageError("give either --topic or --all-topics");
   const source = await parseSource(to);
@@ -293,7 +293,12 @@ export async function reset(
     if (found === null)
       printMessage(`group ${name} does not exist yet; it will start at these offsets`);
     else if (!dryRun) requireEmpty(found);
-    const request = { to: source, topics: topics.length > 0 ? topics : undefined, dryRun };
+    const request = {
+      to: source,
+      topics: topics.length > 0 ? topics : undefined,
+      dryRun,
+      runCanceled,
+    };
     const { offsets, warnings, jobs } = await groups.reset(name, request);
     for (const warning of warnings) printMessage(warning);
     const names = [...new Set(offsets.map(({ topic }) => topic))];
@@ -319,19 +324,10 @@ export async function reset(
       ...(jobs === undefined ? [lagColumn] : jobColumns),
     ]);
     if (jobs !== undefined) printMessage(`the reset ${formatJobEffect(jobs)}`);
-    if (jobs !== undefined && jobs.repeated > 0 && (await isTracked(groups, name)))
-      printMessage("the queue's canceled jobs and skipped duplicates run too");
+    if (dryRun && jobs?.mayRunCanceled && !runCanceled)
+      printMessage("to accept that, add --run-canceled");
     if (dryRun) printMessage("nothing was changed (--dry-run)");
   });
-}
-
-/** A reset needs no right to read the group's configs. */
-async function isTracked(groups: Groups, name: string): Promise<boolean> {
-  const configs = await groups.configs(name).catch((error: unknown) => {
-    if (error instanceof KafkaError && error.codeName === "GROUP_AUTHORIZATION_FAILED") return [];
-    throw error;
-  });
-  return configs.some((each) => each.name === QueueConfig.tracksJobs && each.value === "true");
 }
 
 function noOffsets(group: string, what: string): CommandError {

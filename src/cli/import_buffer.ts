@@ -7,6 +7,7 @@ import { calendar } from "../calendar/calendar.ts";
 import type { Client, Producer, ProducerOptions } from "../client/client.ts";
 import { delayTopicOf } from "../contracts/log/delays.ts";
 import { numberAt, RecordList, unset } from "../record_codec/record_codec.ts";
+import { headersDroppedFor } from "../wire/job_options.ts";
 import { addLine, type Location } from "./lines.ts";
 
 /** Large enough for batches of several kilobytes in each of 1,000 partitions. */
@@ -62,7 +63,10 @@ export class ImportBuffer {
       this.#addWaiting(index, delayed);
       this.#waitingBytes += line.length;
       records.truncate(index, sideBytes);
-    } else if (records.side.position >= bytesMax || records.count >= countMax) this.#send();
+      return timestamp;
+    }
+    records.removeHeaders(index, headersDroppedFor.sameJob);
+    if (records.side.position >= bytesMax || records.count >= countMax) this.#send();
     else this.#timer ??= setTimeout(() => this.#send(), lingerMs);
     return timestamp;
   }

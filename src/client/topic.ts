@@ -1,7 +1,8 @@
 // Topics with typed values, and what they have in common with queues: what a service sends to, and runs its
 // handlers on (ADR 175).
 
-import { type DelayCounts, isIfExistsHeader, type Schedule } from "../admin/admin.ts";
+import { type DelayCounts, type Schedule } from "../admin/admin.ts";
+import { copyHeaders } from "../wire/job_options.ts";
 import type { Admin } from "./admin/admin.ts";
 import {
   callback,
@@ -256,7 +257,7 @@ export abstract class Destination<T, Input> {
   async forward(record: Pick<Received<unknown>, "raw">): Promise<Delivered> {
     checkArgument("forward", "the field raw of the record", fieldOf(record, "raw"), object);
     const { key, value, headers } = record.raw;
-    const kept = headers.filter((header) => !isIfExistsHeader(header));
+    const kept = copyHeaders(headers, "sameJob");
     return this.#send({ topic: this.name, key, value, headers: kept });
   }
 

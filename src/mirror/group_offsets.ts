@@ -195,14 +195,14 @@ export class GroupOffsets {
     return null;
   }
 
-  /** Returns why the destination does not have the offsets and configs now, or null. */
-  async copy(positions: GroupPositions, ends: Ends): Promise<string | null> {
+  /** Returns why the destination does not have the offsets and configs now, or null. See `OffsetMapping` for `isFinal`. */
+  async copy(positions: GroupPositions, ends: Ends, isFinal = false): Promise<string | null> {
     const { group, type, offsets } = positions;
     const partitions = offsets.flatMap(({ topic, partition }) => {
       const to = ends.get(keyOf({ topic, partition }));
       return to === undefined
         ? []
-        : [{ topic, partition, ranges: [{ from: 0, to }], baseOffset: 0 }];
+        : [{ topic, partition, ranges: [{ from: 0, to }], baseOffset: 0, isFinal }];
     });
     if (partitions.length === 0) return null;
     if (type !== "share") return this.#copyOffsets(positions, ends);
@@ -261,7 +261,7 @@ export async function commitPositions(
   const retentionMs = group.endsWith(redriveGroupSuffix) ? redriveRetentionMs : -1;
   try {
     if (type === "share")
-      await network.atCoordinator(group, (node) => alterShareOffsets(node, group, offsets));
+      await network.atCoordinator(group, (node) => alterShareOffsets(node, group, offsets, true));
     else
       await commitOffsets(network, group, offsets, { id: "", epoch: -1 }, undefined, {
         retentionMs,

@@ -249,9 +249,10 @@ export class PartitionReturn implements PartitionId {
     // The last range tells the source that it lacks no record up to the end.
     const end = Math.max(from, this.end);
     if (ranges.length <= mappedRangesMax) ranges.push({ from: end, to: end });
-    const later = base + count === this.sourceEnd ? ranges : [];
+    const isFinal = base + count === this.sourceEnd;
+    const later = isFinal ? ranges : [];
     return position > promotedAt
-      ? { baseOffset: base, ranges: later }
-      : { baseOffset: 0, ranges: [{ from: 0, to: promotedAt }, ...later] };
+      ? { baseOffset: base, ranges: later, isFinal }
+      : { baseOffset: 0, ranges: [{ from: 0, to: promotedAt }, ...later], isFinal };
   }
 }

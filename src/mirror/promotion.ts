@@ -185,7 +185,7 @@ async function copyGroups(
   const errors = errorsOf(findings);
   const copier = new GroupOffsets(clusters, log);
   await forEachConcurrently(errors.length > 0 ? [] : groups, async (group) => {
-    const reason = await copier.copy(group, ends);
+    const reason = await copier.copy(group, ends, !ignoresMembers);
     if (reason !== null) errors.push(reason);
   });
   if (errors.length > 0) return errors.sort().join("\n");

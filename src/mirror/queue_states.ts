@@ -15,6 +15,8 @@ import type { Cluster, Clusters } from "./cluster.ts";
 export interface OffsetMapping {
   readonly ranges: readonly { readonly from: number; readonly to: number }[];
   readonly baseOffset: number;
+  /** Both clusters have all of these records, and no job runs in the exporting one any more. */
+  readonly isFinal: boolean;
 }
 
 /** By `keyOf`: the versions in both clusters of the states that were copied whole. */
@@ -80,12 +82,12 @@ async function copyOnce(
     ids.map((id) => ({ ...id, knownVersion: "" })),
     true,
   );
-  const remaining = partitions.map(({ ranges, baseOffset }, i) => {
+  const remaining = partitions.map(({ ranges, baseOffset, isFinal }, i) => {
     const id = elementAt(ids, i);
     const expectedVersion = elementAt(current, i).version;
     const known = copied.get(keyOf(id));
     const knownVersion = known?.destination === expectedVersion ? known.source : "";
-    return { ...id, ranges, baseOffset, expectedVersion, knownVersion };
+    return { ...id, ranges, baseOffset, isFinal, expectedVersion, knownVersion };
   });
   const truncated: PartitionId[] = [];
   let count = 0;

@@ -18,6 +18,7 @@ import {
 } from "../text/value_type.ts";
 import { afterWhitespace } from "../text/json_scanner.ts";
 import type { RecordCursor } from "../wire/batch.ts";
+import { copyHeaders, sentOptionsOf } from "../wire/job_options.ts";
 import { encodeHeaders, packedHeaderKey } from "../wire/packed_headers.ts";
 import { headersAt, type RecordHeader, type StoredRecord } from "../wire/records.ts";
 import { ByteWriter, putAscii } from "./byte_writer.ts";
@@ -186,6 +187,17 @@ export class JsonWriter extends ByteWriter {
   ): void {
     this.#headers = headers;
     this.#valueType = valueType;
+  }
+
+  /** Takes a job's options out of the selected record's headers, and returns them as fields, each after a comma. */
+  takeJobOptions(): string {
+    const all = this.#headers;
+    if (all.length === 0 || all === stringHeaders) return "";
+    this.#headers = copyHeaders(all, "anotherJob");
+    if (this.#headers.length === all.length) return "";
+    return Object.entries(sentOptionsOf(all))
+      .map(([name, value]) => (value === null ? "" : `,"${name}":${JSON.stringify(value)}`))
+      .join("");
   }
 
   /** Writes the selected record as one line of the schema `ConsumerRecord`, without the closing brace. */

@@ -103,12 +103,14 @@ export class RecordList {
     this.#setSideRange(index, column, position, this.side.position);
   }
 
-  removeHeaders(index: number, name: string): void {
+  removeHeaders(index: number, names: readonly string[]): void {
     const encoded = this.fieldAt(index, headersColumn);
     if (encoded === null) return;
+    const searched = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length);
+    if (!names.some((name) => searched.includes(name))) return;
     // The values are views, and writing them to `side` may free its buffer.
     const headers = decodeHeaders(encoded.slice());
-    const kept = headers.filter(({ key }) => key !== name);
+    const kept = headers.filter(({ key }) => !names.includes(key));
     if (kept.length < headers.length) this.#setHeaders(index, kept);
   }
 

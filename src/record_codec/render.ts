@@ -113,7 +113,10 @@ function renderJson(
     const value =
       record && formats.valueFormat === "schema" ? schemas.decode(record, "value") : null;
     writer.writeAscii(prefix);
-    writer.selectAt(cursor, part.records).writeOpenRecord(part.partition, formats, key, value);
+    writer.selectAt(cursor, part.records);
+    const options = layout.kind === "receipts" ? writer.takeJobOptions() : "";
+    writer.writeOpenRecord(part.partition, formats, key, value);
+    if (options !== "") writer.writeText(options);
     writer.writeAscii(suffix);
   };
   const writeObject = (visit: Parameters<typeof forEachRecord>[1], fields: Summary): void => {

@@ -10,13 +10,21 @@ export interface JobEffect {
   readonly skipped: number;
   /** The counts may be too high. */
   readonly isUpperBound: boolean;
+  /** Jobs that a tracked queue has canceled, or dropped as duplicates, may be among the repeated ones. */
+  readonly mayRunCanceled: boolean;
 }
 
 /** Such as "repeats 19 finished jobs and skips no unfinished job". */
-export function formatJobEffect({ repeated, skipped, isUpperBound }: JobEffect): string {
+export function formatJobEffect({
+  repeated,
+  skipped,
+  isUpperBound,
+  mayRunCanceled,
+}: JobEffect): string {
   const jobs = (count: number, noun: string): string =>
     count === 0 ? `no ${noun}` : `${isUpperBound ? "up to " : ""}${plural(count, noun)}`;
-  return `repeats ${jobs(repeated, "finished job")} and skips ${jobs(skipped, "unfinished job")}`;
+  const canceled = mayRunCanceled ? ", which may include canceled jobs and duplicates," : "";
+  return `repeats ${jobs(repeated, "finished job")}${canceled} and skips ${jobs(skipped, "unfinished job")}`;
 }
 
 export function formatDeletionEffect(effect: JobEffect): string {

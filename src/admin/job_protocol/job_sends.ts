@@ -57,7 +57,7 @@ export function validateJob(
   const option = findTrackedOption(options, timing);
   if (option !== null && tracking?.isTracked !== true) {
     const other = option === "id" ? ", or give the job a delay" : "";
-    return `${option} needs a tracked queue, and ${topic} is not tracked; ${trackingRemedy}${other}`;
+    return `${option} needs a tracked queue, and ${topic} is not tracked, or its topic or group was deleted; ${trackingRemedy}${other}`;
   }
   if (priority !== undefined && tracking?.isOrdered)
     return `queue ${topic} is ordered by key, so its jobs cannot have a priority`;
@@ -76,11 +76,6 @@ export function jobHeadersOf(
   for (const name of ["priority", "attempts", "backoffMs"] as const)
     if (options[name] !== undefined) headers.push([JobHeader[name], `${options[name]}`]);
   return headers;
-}
-
-/** A copy of a job must lack this header, or it would be dropped as a duplicate, or replace a newer job. */
-export function isIfExistsHeader({ key }: { readonly key: string }): boolean {
-  return key === JobHeader.ifExists;
 }
 
 /** Returns the due time of the delayed job that makes a new delayed job unnecessary, or null. */
@@ -104,22 +99,31 @@ export function describeTracking(host: JobHost, { topic, group }: QueueId): Prom
   });
 }
 
-/**
- * Returns for up to `jobsPerRequestMax` stored jobs whether each was dropped as a duplicate, or null if that
- * is unknown. It never fails, because a sender would then repeat a job that is stored.
- */
+/** Whether a stored job was dropped as a duplicate. Null means unknown, and "untracked" that no queue has decided. */
+export type Verdict = boolean | null | "untracked";
+
+/** The queue was deleted or changed between a sender's check and its write. */
+export function describeUntrackedSend({ topic }: QueueId): string {
+  return `the job is stored, but its ID has had no effect, because ${topic} is no longer tracked, or its topic or group was deleted; ${trackingRemedy}`;
+}
+
+/** Takes up to `jobsPerRequestMax` offsets. It never fails, because a sender would then repeat a job that is stored. */
 export async function findDuplicates(
   host: JobHost,
   { topic, group }: QueueId,
   offsets: readonly number[],
-): Promise<(boolean | null)[]> {
+): Promise<Verdict[]> {
   const request = { groupId: group, topic, offsets };
   const found = await host
     .atLeader(
       { topic, partition: 0 },
-      async (node) => checkResult(node, await node.call("ConfirmJobs", request)).duplicates,
+      async (node) => checkResult(node, await node.call("ConfirmJobs", request)),
       confirmMs,
     )
-    .catch((): number[] => []);
-  return offsets.map((_, i) => ((found[i] ?? -1) < 0 ? null : found[i] === 1));
+    .catch(() => null);
+  return offsets.map((_, i) => {
+    const code = found?.duplicates[i] ?? -1;
+    if (code !== 1 && found?.isTracked === false) return "untracked";
+    return code < 0 ? null : code === 1;
+  });
 }

@@ -2,6 +2,7 @@
 
 import {
   describeTracking,
+  describeUntrackedSend,
   findDuplicates,
   findKeptDueTime,
   findTrackedOption,
@@ -16,6 +17,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
 import { numberAt, RecordList } from "../../record_codec/record_codec.ts";
 import { textHeader } from "../../wire/delayed_records.ts";
+import { copyHeaders } from "../../wire/job_options.ts";
 import { writeDelayed } from "./delayed_writes.ts";
 import { adminProblem, Problem, problemOf } from "./problems.ts";
 import type { WriteOptions } from "./record_write.ts";
@@ -76,7 +78,7 @@ export async function sendJob(
     {
       ...record,
       headers: [
-        ...record.headers,
+        ...copyHeaders(record.headers, "anotherJob"),
         ...jobHeadersOf(options, timing).map((pair) => textHeader(...pair)),
       ],
     },
@@ -103,5 +105,7 @@ export async function sendJob(
   const offset = numberAt(offsets, 0);
   const [isDuplicate = null] =
     id === undefined ? [false] : await findDuplicates(host, queue, [offset]);
+  if (isDuplicate === "untracked")
+    throw new Problem("validation", `${describeUntrackedSend(queue)}.`);
   return { ...none, partition, offset, isDuplicate };
 }

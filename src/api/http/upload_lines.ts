@@ -15,6 +15,7 @@ import {
   statedSchemasOf,
   unset,
 } from "../../record_codec/record_codec.ts";
+import { headersDroppedFor } from "../../wire/job_options.ts";
 import { ownRulesOf } from "../../wire/record_validation.ts";
 import { Problem } from "../gateway/problems.ts";
 import { checkSourceCounts, type WriteOptions } from "../gateway/record_write.ts";
@@ -54,7 +55,10 @@ export class LineGroup {
     const index = records.count;
     const sideBytes = records.side.position;
     parseJsonRecord(line, records, options);
-    if (records.delays[index] === undefined) return void numbers.push(number);
+    if (records.delays[index] === undefined) {
+      records.removeHeaders(index, headersDroppedFor.sameJob);
+      return void numbers.push(number);
+    }
     records.truncate(index, sideBytes);
     this.waiting ??= new Lines();
     parseJsonRecord(line, this.waiting.records, options);

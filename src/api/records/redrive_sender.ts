@@ -3,13 +3,13 @@
 // Records with different keys are in flight together. A key's next record waits for the previous one, so a
 // failed append cannot be overtaken.
 
-import { isIfExistsHeader } from "../../admin/admin.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { fixedPartitionSequence, offset as offsetOf, type PartitionIndex } from "../../base/ids.ts";
 import { compressedWhole } from "../../contracts/host/node_contract.ts";
 import { DeadLetterHeader, isDeadLetterHeader } from "../../contracts/log/share.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { runOnWorker } from "../../server/validation/task_scheduler.ts";
+import { copyHeaders } from "../../wire/job_options.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { buildBatch, type StoredRecord } from "../../wire/records.ts";
 import { idempotencyOf } from "../gateway/conditions.ts";
@@ -159,8 +159,7 @@ async function prepare(
     partition === source.partition ? `${source.offset}` : `${source.partition}:${source.offset}`;
   const { producerId } = idempotencyOf(`redrive ${source.group}`, id, []);
   const producer = { producerId, producerEpoch: 0, baseSequence: fixedPartitionSequence };
-  // Otherwise an old dead letter would be dropped as a duplicate, or replace a newer job of its ID.
-  const kept = record.headers.filter((header) => !isIfExistsHeader(header));
+  const kept = copyHeaders(record.headers, "sameJob");
   const timestamp = session.gateway.wallMs();
   const plain = buildBatch([{ ...record, headers: kept, timestamp }], producer);
   const batch = await fit(session, topic, plain);

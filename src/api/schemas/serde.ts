@@ -233,6 +233,6 @@ export async function encodeRecords(
   for (const [i, value] of values.entries()) {
     if (value !== null) records.replaceField(i, column, value);
     // The header of a consumed record would override the new prefix.
-    records.removeHeaders(i, schemaHeaders[part]);
+    records.removeHeaders(i, [schemaHeaders[part]]);
   }
 }

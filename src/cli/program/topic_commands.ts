@@ -157,6 +157,7 @@ export function addGroup(program: Command): void {
       "--to <position>",
       `${positionHelp}; shift:N; or copy from group:NAME or file:CSV`,
     )
+    .option("--run-canceled", "reset a tracked queue even if jobs that it has canceled could run")
     .option("--dry-run", "only show what would change");
   reset.action(async (name: string) =>
     (await import("../group.ts")).reset(globals(reset), format(reset), name, reset.opts()),

@@ -213,6 +213,7 @@ export class Groups {
    * moves ahead, its finished jobs stay finished. `jobs` in the result counts the repeated and skipped ones.
    * @throws KafkaError UNKNOWN_MEMBER_ID, or NON_EMPTY_GROUP for a share group, if it has members or
    * running jobs.
+   * @throws KafkaError POLICY_VIOLATION if a tracked queue could run canceled jobs, unless `runCanceled` is set.
    * @example
    * const plan = await client.admin.groups.reset("billing", { to: "-5m", dryRun: true });
    * await client.admin.groups.reset("billing", { to: plan.offsets });

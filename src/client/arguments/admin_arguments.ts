@@ -83,7 +83,12 @@ export function checkReset(request: { readonly to: string | readonly object[] })
     "a position or a list of offsets",
     (value) => typeof value === "string" || Array.isArray(value),
   ];
-  checkOptions("groups.reset", request, { to, topics: listOf(text), dryRun: flag }, ["to"]);
+  checkOptions(
+    "groups.reset",
+    request,
+    { to, topics: listOf(text), dryRun: flag, runCanceled: flag },
+    ["to"],
+  );
   const offset = integerFrom(0);
   const rules = {
     topic: text,

@@ -3,10 +3,11 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { inspect } from "node:util";
-import { isIfExistsHeader, type PostponeScopeName, postponeScopes } from "../../admin/admin.ts";
+import { type PostponeScopeName, postponeScopes } from "../../admin/admin.ts";
 import { retryDelayMsMax } from "../../contracts/log/share.ts";
 import { noTopicId, type TopicId } from "../../base/ids.ts";
 import { formatVersion } from "../../contracts/operations/keys.ts";
+import { copyHeaders } from "../../wire/job_options.ts";
 import { digestOfKey } from "../../wire/record_keys.ts";
 import { deadLetterMessageCharsMax } from "../../limits/limits.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
@@ -227,11 +228,15 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const noHeaders = Object.freeze({});
 
 /** The result can be sent with another record, so it lacks the headers that would change how that is treated. */
-export function headersAsText(headers: ConsumedRecord["headers"]): Record<string, string> {
+export function headersAsText(
+  headers: ConsumedRecord["headers"],
+  copy: Parameters<typeof copyHeaders>[1] = "sameJob",
+): Record<string, string> {
   return Object.fromEntries(
-    withoutValueType(headers)
-      .filter((header) => !isIfExistsHeader(header))
-      .map(({ key, value }) => [key, decoder.decode(value ?? undefined)]),
+    copyHeaders(withoutValueType(headers), copy).map(({ key, value }) => [
+      key,
+      decoder.decode(value ?? undefined),
+    ]),
   );
 }
 
@@ -250,17 +255,20 @@ export class Attempt implements Received<unknown> {
   readonly #leaderEpoch: number;
   #controller: AbortController | undefined;
 
-  /** `leaderEpoch` is that of the record's batch. */
+  /** `leaderEpoch` is that of the record's batch. A job shows its options as fields, and not as headers. */
   constructor(
     { topic, partition, topicId }: PartitionId & { readonly topicId?: TopicId | null },
     raw: ConsumedRecord,
     attempt: number,
     leaderEpoch = 0,
+    isJob = false,
   ) {
     this.#topicId = topicId ?? noTopicId;
     this.#leaderEpoch = leaderEpoch;
     this.key = raw.key === null ? null : decoder.decode(raw.key);
-    this.headers = raw.headers.every(isValueType) ? noHeaders : headersAsText(raw.headers);
+    this.headers = raw.headers.every(isValueType)
+      ? noHeaders
+      : headersAsText(raw.headers, isJob ? "anotherJob" : "sameJob");
     this.topic = topic;
     this.partition = partition;
     this.offset = raw.offset;

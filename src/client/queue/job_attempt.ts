@@ -2,22 +2,22 @@
 
 import { trackingRemedy } from "../../admin/admin.ts";
 import {
+  type IfExists,
   JobHeader,
   priorityDefault,
   priorityLast,
   progressBytesMax,
   resultBytesMax,
 } from "../../contracts/log/jobs.ts";
+import { type SentOptions, sentOptionsOf } from "../../wire/job_options.ts";
 import { Attempt, PermanentError, type Received } from "../consumer/attempt.ts";
 import { UsageError } from "../errors.ts";
 import type { ConsumedRecord } from "../records/records.ts";
 import { stringify, type ValueCodec } from "../records/values.ts";
 import type { Job as HeldJob } from "./share_session.ts";
 
-/** A job, as its handler gets it. */
-export interface Job<T> extends Received<T> {
-  /** The `id` of its `send`, or null. */
-  readonly id: string | null;
+/** A job, as its handler gets it. Its `headers` lack its options, so you can pass them on to another job. */
+export interface Job<T> extends Received<T>, SentOptions {
   /**
    * Reports how far the job has come, as JSON of up to 1 KiB. It returns at once, and lookups get the latest
    * value within about a quarter of a second. The queue must be tracked.
@@ -30,16 +30,37 @@ export interface Job<T> extends Received<T> {
 
 export class JobAttempt extends Attempt implements Job<unknown> {
   readonly #job: HeldJob;
+  #sentOptions: SentOptions | undefined;
   #lastProgress: Uint8Array | null = null;
   #result: Uint8Array | null = null;
 
   constructor(job: HeldJob, record: ConsumedRecord) {
-    super(job.source, record, job.deliveryCount, job.leaderEpoch);
+    super(job.source, record, job.deliveryCount, job.leaderEpoch, true);
     this.#job = job;
   }
 
+  get #options(): SentOptions {
+    return (this.#sentOptions ??= sentOptionsOf(this.raw.headers));
+  }
+
   get id(): string | null {
-    return this.headers[JobHeader.id] ?? null;
+    return this.#options.id;
+  }
+
+  get ifExists(): IfExists | null {
+    return this.#options.ifExists;
+  }
+
+  get priority(): number | null {
+    return this.#options.priority;
+  }
+
+  get attempts(): number | null {
+    return this.#options.attempts;
+  }
+
+  get backoffMs(): number | null {
+    return this.#options.backoffMs;
   }
 
   /** A handler may take it out of the job. */

@@ -3,6 +3,7 @@
 import * as admin from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type JobStateName, jobStates } from "../../text/job_summary.ts";
+import { copyHeaders } from "../../wire/job_options.ts";
 import {
   callback,
   checkArgument,
@@ -142,7 +143,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   override send(value: Input, options: DelayedSendOptions & admin.JobOptions): Promise<Delayed>;
   /**
    * Resolves when the cluster has stored the job, and says whether the queue has dropped it as a duplicate.
-   * @throws UsageError if the queue is not tracked.
+   * @throws UsageError if the queue is not tracked, or must be declared again after a deletion.
    * @example
    * const { isDuplicate } = await reports.send(order, { id: `report-${order.id}`, priority: 2 });
    */
@@ -185,7 +186,9 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
       return keptAt === null ? this.sendChecked(value, rest) : { id, deliverAt: keptAt };
     });
     if (id === undefined || !("offset" in sent)) return sent;
-    return { ...sent, isDuplicate: await this.#jobs.isDuplicate(sent.offset) };
+    const isDuplicate = await this.#jobs.isDuplicate(sent.offset);
+    if (isDuplicate !== "untracked") return { ...sent, isDuplicate };
+    throw new UsageError(`send: ${admin.describeUntrackedSend(queue)}`);
   }
 
   /**
@@ -205,20 +208,22 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     );
   }
 
-  /** Calls `send` with the job's options as headers. */
+  /** Calls `send` with the job's options as headers, in place of any that the caller has passed on. */
   #sendJob<Sent>(
     call: string,
-    options: AnySendOptions,
+    given: AnySendOptions,
     timing: admin.JobTiming,
     send: (options: SendOptions & AnyDelayOptions) => Promise<Sent>,
   ): Promise<Sent> {
+    const passed = given.headers ? copyHeaders(headersOf(given.headers), "anotherJob") : null;
+    const options = passed === null ? given : { ...given, headers: passed };
     const needsTracking = admin.findTrackedOption(options, timing) !== null;
     if (!needsTracking && options.id === undefined)
       return this.#jobs.inOrder(false, () => send(withoutJobOptions(options)));
     const sent = this.#jobs.inOrder(needsTracking, (tracking) => {
       const error = admin.validateJob(this.#jobs.queue, options, timing, tracking);
       if (error !== null) return Promise.reject(new UsageError(`${call}: ${error}`));
-      const headers = [...headersOf(options.headers ?? []), ...admin.jobHeadersOf(options, timing)];
+      const headers = [...(passed ?? []), ...admin.jobHeadersOf(options, timing)];
       const id = timing === "now" ? undefined : options.id;
       return send({ ...withoutJobOptions(options), id, headers });
     });

@@ -9,7 +9,7 @@ import type { Network } from "../network/network.ts";
 
 interface Confirmation {
   readonly offset: number;
-  readonly resolve: (isDuplicate: boolean | null) => void;
+  readonly resolve: (verdict: admin.Verdict) => void;
 }
 
 /** How long a sender believes that its queue is tracked. */
@@ -82,8 +82,8 @@ export class QueueJobs {
     for (const resume of backlog) resume(check, this.#tracking);
   }
 
-  /** Returns whether the stored job at this offset was dropped, or null. Concurrent calls share requests. */
-  isDuplicate(offset: number): Promise<boolean | null> {
+  /** Returns whether the stored job at this offset was dropped. Concurrent calls share requests. */
+  isDuplicate(offset: number): Promise<admin.Verdict> {
     return new Promise((resolve) => {
       if (this.#confirmations !== null) this.#confirmations.push({ offset, resolve });
       else void this.#confirm((this.#confirmations = [{ offset, resolve }]));
@@ -98,7 +98,7 @@ export class QueueJobs {
       const offsets = jobs.map(({ offset }) => offset);
       const results = await admin.findDuplicates(this.host, this.queue, offsets);
       for (const [i, { resolve }] of jobs.entries()) resolve(results[i] ?? null);
-      if (results.includes(null)) this.forgetTracking();
+      if (results.includes(null) || results.includes("untracked")) this.forgetTracking();
       // Otherwise each further request of a backlog would take as long to fail.
       if (results.every((each) => each === null))
         for (const { resolve } of pending.splice(0)) resolve(null);

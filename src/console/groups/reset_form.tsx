@@ -5,7 +5,7 @@ import { formatJobEffect } from "../../text/job_effect.ts";
 import { usePolled, useTopics } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
 import { count, plural, zoneOf } from "../ui/format.ts";
-import { Field, Form, Select } from "../ui/forms.tsx";
+import { Checkbox, Field, Form, Select } from "../ui/forms.tsx";
 import { Card, Empty, Failure, Loaded, Notice } from "../ui/layout.tsx";
 import { Table } from "../ui/table.tsx";
 
@@ -48,6 +48,7 @@ export function ResetForm(props: {
 }) {
   const { group, current, memberCount, inFlight } = props;
   const [choice, setChoice] = useState({ topic: "", partition: "", to: "earliest", value: "" });
+  const [runCanceled, setRunCanceled] = useState(false);
   const { to, value } = choice;
   const topics = [...new Set(current.map(({ topic }) => topic))];
   const partitionCount =
@@ -67,8 +68,10 @@ export function ResetForm(props: {
     before,
     offset: committed,
   }));
+  const needsConsent = jobs?.mayRunCanceled === true;
   const reset = async () => {
-    await request("PUT /v1/groups/:group/offsets", { params: { group }, body: { offsets } });
+    const body = { offsets, ...(needsConsent && { runCanceled }) };
+    await request("PUT /v1/groups/:group/offsets", { params: { group }, body });
     return `Reset ${plural(offsets.length, "offset")}`;
   };
   const onInput = (event: { currentTarget: HTMLInputElement }) =>
@@ -85,12 +88,13 @@ export function ResetForm(props: {
         </Notice>
       )
     );
+  const isReady = memberCount + inFlight === 0 && offsets.length > 0 && preview.error === null;
   return (
     <Form
       notice={preview.error === null ? obstacle : <Failure error={preview.error} />}
       verb="Reset"
       isDestructive
-      isDisabled={memberCount + inFlight > 0 || offsets.length === 0 || preview.error !== null}
+      isDisabled={!isReady || (needsConsent && !runCanceled)}
       onSubmit={reset}
     >
       <div class="columns">
@@ -129,6 +133,13 @@ export function ResetForm(props: {
             ))}
           </ul>
         </Notice>
+      )}
+      {needsConsent && (
+        <Checkbox
+          label="Let canceled jobs and duplicates run"
+          isChecked={runCanceled}
+          onChange={setRunCanceled}
+        />
       )}
       <Card title="Preview" note={jobs && `The reset ${formatJobEffect(jobs)}.`}>
         <Loaded query={preview.error === null ? preview : { data: null, error: null }}>

@@ -75,7 +75,13 @@ export function attemptLimitsOf(attempts: number) {
 
 /** The first bytes of a tracked queue's own pages. No page of backoffs starts with them. */
 export const trackedPageMark = [0x81, 0] as const;
-export const TrackedPageKind = { waiting: 1, rate: 2, outcomes: 3 } as const;
+export const TrackedPageKind = {
+  waiting: 1,
+  rate: 2,
+  outcomes: 3,
+  dropped: 16,
+  skipped: 17,
+} as const;
 
 /** Null for a page of backoffs, and for a removed page. */
 export function trackedKindOf(page: Uint8Array): number | null {

@@ -105,6 +105,10 @@ export interface DeliveryState {
     readonly replayOffset: number;
     /** A digest of the mark of the topic's last recovery when that offset was set, or 0. */
     readonly recovery: number;
+    /** The scan does not apply the `ifExists` of a job below it, which it replays or was not tracking. */
+    readonly decidedOffset: number;
+    /** The state has every canceled job and duplicate from this offset on. -1 below feature level 11. */
+    readonly droppedFrom: number;
   } | null;
 }
 
@@ -153,11 +157,25 @@ export function runsOf(stored: Pick<StoredState, "runs" | "packedRuns">): Delive
   return runs;
 }
 
+/** The jobs that workers hold although the log has deleted their records. `retried` of them have failed before. */
+export interface HeldDeleted {
+  readonly count: number;
+  readonly retried: number;
+}
+
+export const noneHeld: HeldDeleted = { count: 0, retried: 0 };
+
 /** See DescribeShareProgress for the counts. `end` is the high watermark, or -1 if it is unknown. */
-export function countRecords(state: StoredState, logStart: number, end: number, gaps = noGaps) {
+export function countRecords(
+  state: StoredState,
+  logStart: number,
+  end: number,
+  gaps = noGaps,
+  held = noneHeld,
+) {
   const counts = state.ordered
-    ? countOrdered(state, state.ordered, logStart, end)
-    : countUnordered(state, logStart, end);
+    ? countOrdered(state, state.ordered, logStart, end, held)
+    : countUnordered(state, logStart, end, held);
   if (gaps.length === 0 || state.startOffset < 0) return counts;
   return {
     ...counts,
@@ -175,7 +193,7 @@ export function countUnpassed(state: StoredState, gaps: OffsetGaps, from: number
   );
 }
 
-function countUnordered(state: StoredState, logStart: number, end: number) {
+function countUnordered(state: StoredState, logStart: number, end: number, held: HeldDeleted) {
   const startOffset = state.startOffset < 0 ? -1 : Math.max(state.startOffset, logStart);
   let at = state.startOffset;
   let finished = 0;
@@ -193,18 +211,25 @@ function countUnordered(state: StoredState, logStart: number, end: number) {
   // Until the leader has trimmed the pages, this can take deleted records for waiting ones.
   const { count: pagedCount = 0, end: pagedEnd = 0 } = state.backoffs ?? {};
   const waiting = Math.max(0, Math.min(pagedCount, finished, pagedEnd - logStart));
-  deleted += pagedCount - waiting;
-  retried += waiting;
+  deleted = Math.max(0, deleted + pagedCount - waiting - held.count);
+  retried += waiting + held.retried;
   finished -= waiting;
-  const lag = end < 0 || startOffset < 0 ? -1 : Math.max(0, end - startOffset - finished);
+  const lag =
+    end < 0 || startOffset < 0 ? -1 : Math.max(0, end - startOffset - finished) + held.count;
   return { startOffset, lag, retried, archiving, dead: state.deadCount, deleted };
 }
 
 /** Until the leader has read a key again, this can take its deleted records for waiting ones. */
-function countOrdered(state: StoredState, ordered: OrderedState, logStart: number, end: number) {
+function countOrdered(
+  state: StoredState,
+  ordered: OrderedState,
+  logStart: number,
+  end: number,
+  held: HeldDeleted,
+) {
   const { scanOffset, archiving } = ordered;
   const startOffset = Math.max(state.startOffset, logStart);
-  const retained = Math.min(ordered.unfinished, Math.max(0, scanOffset - startOffset));
+  const retained = Math.min(ordered.unfinished, Math.max(0, scanOffset - startOffset) + held.count);
   const unscanned = (to: number): number =>
     Math.max(0, to - scanOffset) - finishedIn(state, scanOffset, to);
   const lost = Math.max(0, ordered.unfinished - retained - archiving) + unscanned(logStart);
@@ -254,12 +279,22 @@ export function truncateState<S extends DeliveryState>(state: S, end: number): S
     ...state.ordered,
     scanOffset: Math.min(state.ordered.scanOffset, end),
   };
-  return { ...state, startOffset: Math.min(state.startOffset, end), runs, locks, ordered };
+  const tracked = state.tracked && {
+    ...state.tracked,
+    decidedOffset: Math.min(state.tracked.decidedOffset, end),
+  };
+  const startOffset = Math.min(state.startOffset, end);
+  return { ...state, startOffset, runs, locks, ordered, tracked };
 }
 
 /** The offset from which no record has been delivered. Backoffs from there on are from a lost log. */
 export function coveredEnd({ startOffset, runs, ordered }: DeliveryState): number {
   return ordered?.scanOffset ?? runs.reduce((end, { length }) => end + length, startOffset);
+}
+
+/** Like `coveredEnd`, but it stays when a reset moves a tracked queue back. */
+export function decidedEnd(state: DeliveryState): number {
+  return Math.max(coveredEnd(state), state.tracked?.decidedOffset ?? 0);
 }
 
 /** The headers of a dead letter, whose values are text. Source: KIP-1191. */

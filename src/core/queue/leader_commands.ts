@@ -1,13 +1,15 @@
-// The two commands that a group's coordinator gives the leaders of its partitions. Each leader loads the
-// state, changes it and responds after the save. The coordinator resends a command until it succeeds.
+// The commands that a group's coordinator gives the leaders of its partitions. For the first two, each leader
+// loads the state, changes it and responds after the save, and the coordinator resends them until they succeed.
 //
 //   share-retry   ends all backoffs, at an operator's request
 //   share-track   creates the state and starts tracking, for a declaration
+//   share-resume  loads a state that has work for its leader, and gets no response
 
 import type { ShareMessage } from "../../../proto/records/share_messages.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { type Steps, waitFor } from "../../base/steps.ts";
+import { anyStateId } from "../../contracts/log/share.ts";
 import { countdown, shareEnvelope } from "../coordinator/groups.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
 import type { LoadedPartitions } from "./store/loaded_partitions.ts";
@@ -45,6 +47,34 @@ export function startTracking(
   return waitFor<boolean>((done) =>
     sendToLeaders(host, command, [slot], (_, failedCount) => done(failedCount === 0)),
   );
+}
+
+/** A load would change the state that a mirror has copied, so it is left alone. */
+export function resume(
+  { image, partitions }: ShareHost,
+  group: string,
+  owner: string,
+  slot: Slot,
+): void {
+  if (image.slotTopic(slot)?.isMirrored !== false) return;
+  const message = { kind: "share-resume", group, owner, stateId: anyStateId } as const;
+  partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+}
+
+export function onResume(
+  { partitions }: ShareHost,
+  all: LoadedPartitions,
+  slot: Slot,
+  { group, owner, stateId }: ShareMessage<"share-resume">,
+): void {
+  if (!partitions.isLeader(slot)) return;
+  const loaded = all.open(group, slot, owner, stateId);
+  // A leader learns of a reset only from its next save.
+  if (stateId === anyStateId && loaded.state !== null)
+    loaded.sync((code) => {
+      if (code !== ErrorCode.NONE && partitions.isLeader(slot))
+        all.open(group, slot, owner, stateId);
+    });
 }
 
 function sendToLeaders(

@@ -17,6 +17,9 @@ import type { Shard } from "../coordinator/coordinator.ts";
 import { countdown, shareEnvelope } from "../coordinator/groups.ts";
 import { isOnline } from "../partition/partition.ts";
 import type { DeadLetters } from "./dead_letters.ts";
+import { resume } from "./leader_commands.ts";
+import type { JobLock } from "./select/selector.ts";
+import { storedLocksOf } from "./select/stored_locks.ts";
 import type { LoadedPartitions } from "./store/loaded_partitions.ts";
 import { unread } from "./reset_plans.ts";
 import type { ShareHost } from "./share_host.ts";
@@ -40,6 +43,8 @@ export interface PartitionProgress {
 
 type Stored = {
   readonly group: string;
+  /** The client that is charged if a leader must load the state. */
+  readonly owner: string;
   readonly topicId: TopicId;
   readonly partition: PartitionIndex;
   /** A function, because measuring the size of the runs would cost far more than counting them. */
@@ -49,7 +54,20 @@ type Surveyed = ShareMessage<"share-surveyed">["partitions"][number];
 
 const surveyResendMs = 500;
 const surveyTimeoutMs = 2000;
-const unknown: Surveyed = { end: -1, inFlight: 0, deadLetterFailure: "", isFull: false };
+const unknown: Surveyed = {
+  end: -1,
+  inFlight: 0,
+  deadLetterFailure: "",
+  isFull: false,
+  isUnloaded: false,
+  heldCount: 0,
+  heldRetried: 0,
+};
+
+/** `locks` are those whose records the log has deleted. */
+function countHeld(locks: readonly JobLock[]) {
+  return { heldCount: locks.length, heldRetried: locks.filter(({ count }) => count > 1).length };
+}
 
 /**
  * Calls `done` with a coordinator error, or with NONE and null if this is not a share group. Returns the
@@ -87,11 +105,11 @@ export function describeProgress(
  */
 export function storedPartitions(
   { image }: ShareHost,
-  { shares }: Shard,
+  shard: Shard,
   group: string,
   heldTopics: readonly string[] | null,
 ): Stored[] | null {
-  const topics = shares.byId.get(group)?.partitions;
+  const topics = shard.shares.byId.get(group)?.partitions;
   if (topics === undefined) return null;
   const all = new Map<TopicId, ReadonlyMap<PartitionIndex, StoredState>>(topics);
   const isUnread = ({ startOffset }: StoredState): boolean => startOffset < 0;
@@ -113,9 +131,10 @@ export function storedPartitions(
     });
     all.set(topic.id, new Map(states));
   }
+  const owner = shard.ownerOf(group);
   return [...all].flatMap(([topicId, partitions]) =>
     Array.from(partitions, ([partition, state]) => {
-      return { group, topicId, partition, stateOf: () => state };
+      return { group, owner, topicId, partition, stateOf: () => state };
     }),
   );
 }
@@ -150,8 +169,11 @@ export function survey(
     const finish = (surveyed: readonly Surveyed[]): void => {
       for (const [i, each] of led.entries()) {
         const { topicId, topic, partition, epoch, stateOf, logStart, gaps } = each;
-        const { end, ...atLeader } = surveyed[i] ?? unknown;
-        const counts = { ...countRecords(stateOf(), logStart, end, gaps), ...atLeader };
+        const found = withStoredLocks(host, each, surveyed[i] ?? unknown);
+        const { end, inFlight, deadLetterFailure, isFull } = found;
+        const held = { count: found.heldCount, retried: found.heldRetried };
+        const atLeader = { inFlight, deadLetterFailure, isFull };
+        const counts = { ...countRecords(stateOf(), logStart, end, gaps, held), ...atLeader };
         const own = results.getOrInsertComputed(each.group, () => []);
         own.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
       }
@@ -184,6 +206,19 @@ export function survey(
   }
 }
 
+/** Stored locks outlast their leader. They expire only once the next one has loaded them. */
+function withStoredLocks(
+  host: ShareHost,
+  { group, owner, slot, logStart, stateOf }: Stored & { slot: Slot; logStart: number },
+  surveyed: Surveyed,
+): Surveyed {
+  const locks = surveyed.isUnloaded ? storedLocksOf(stateOf()) : [];
+  if (locks.length === 0 || host.image.slotTopic(slot)?.isMirrored) return surveyed;
+  resume(host, group, owner, slot);
+  const held = countHeld(locks.filter(({ offset }) => offset < logStart));
+  return { ...surveyed, inFlight: locks.length, ...held };
+}
+
 /** The leader's side of the survey. */
 export function onSurvey(
   { image, partitions }: ShareHost,
@@ -203,7 +238,9 @@ export function onSurvey(
       const inFlight = found?.state?.inFlightCount ?? 0;
       const deadLetterFailure = (found && failures.get(found)?.reason) ?? "";
       const isFull = found?.state?.isFull(found.rules) ?? false;
-      return { end: partitions.highWatermarkOf(slot), inFlight, deadLetterFailure, isFull };
+      const held = countHeld(found?.state?.locksBelow(image.logStartOf(slot)) ?? []);
+      const end = partitions.highWatermarkOf(slot);
+      return { end, inFlight, deadLetterFailure, isFull, isUnloaded: !found?.state, ...held };
     });
     const response = { kind: "share-surveyed", request, partitions: surveyed } as const;
     partitions.peers.send(from, shareEnvelope(envelope, response));

@@ -2,7 +2,7 @@
 // The broker's handlers call this module, which sees the broker as `ShareHost`.
 
 export { validateDeadLetterTopic } from "./dead_letter_topic.ts";
-export { endBackoffs } from "./leader_commands.ts";
+export { endBackoffs, resume } from "./leader_commands.ts";
 export type { FetchedPartition } from "./fetch/pending_fetch.ts";
 export { partitionKey, type ShareSession } from "./fetch/share_sessions.ts";
 export { alterJobs, describeJobs, findDuplicates, unknownJob } from "./jobs/job_operations.ts";
@@ -10,5 +10,5 @@ export { isJobsError } from "./jobs/job_requests.ts";
 export { describeProgress, type PartitionProgress, storedPartitions, survey } from "./progress.ts";
 export { timeoutMs } from "./share_host.ts";
 export { type Acknowledged, type OnFetched, Shares } from "./shares.ts";
-export { planResets, previewReset, type ResetTarget } from "./reset_plans.ts";
-export { moveState, OffsetMap } from "./select/moved_state.ts";
+export { findUnsafeReset, planResets, previewReset, type ResetTarget } from "./reset_plans.ts";
+export { moveState, OffsetMap, recoveryDigestOf } from "./select/moved_state.ts";

@@ -16,6 +16,7 @@ import { ownerOf } from "../../limits/memory_plan.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { countdown, shareCodec } from "../coordinator/groups.ts";
 import type { ShareRules } from "../metadata/metadata.ts";
+import { MalformedOptions } from "./select/malformed_options.ts";
 import { RecordCaches } from "./select/record_caches.ts";
 import { type Acknowledgment, selectorKindOf, storesLocks } from "./select/selector.ts";
 import { SuspectTurns } from "./suspect_turns.ts";
@@ -23,7 +24,7 @@ import type { FetchDone } from "./fetch/pending_fetch.ts";
 import type { PartitionFeature } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declaration/declarations.ts";
-import { onLeaderCommand } from "./leader_commands.ts";
+import { onLeaderCommand, onResume } from "./leader_commands.ts";
 import { JobRequests } from "./jobs/job_requests.ts";
 import { findHolder, onFindHolder } from "./store/holders.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
@@ -72,6 +73,7 @@ export class Shares implements PartitionFeature {
   readonly deadLetters: DeadLetters;
   readonly declarations: Declarations;
   readonly jobs: JobRequests;
+  readonly malformed: MalformedOptions;
   /** Acknowledged records since this node started, indexed by `AcknowledgeType`. */
   readonly acknowledgedCounts = Object.values(AcknowledgeType).map(() => 0);
   readonly #host: ShareHost;
@@ -85,7 +87,8 @@ export class Shares implements PartitionFeature {
     this.deadLetters = new DeadLetters(host);
     const { pages, failures: stuck } = this.deadLetters;
     const caches = new RecordCaches(host.budgets.state);
-    const supplies = { host, caches, pages, stuck };
+    this.malformed = new MalformedOptions(host);
+    const supplies = { host, caches, pages, stuck, malformed: this.malformed };
     this.loaded = new LoadedPartitions(supplies, (group, holder) =>
       this.sessions.keepsLocks(group, holder),
     );
@@ -314,9 +317,7 @@ export class Shares implements PartitionFeature {
       case "share-track":
         return onLeaderCommand(this.#host, this.loaded, from, slot, message);
       case "share-resume":
-        if (this.#host.partitions.isLeader(slot))
-          this.loaded.open(message.group, slot, message.owner, message.stateId);
-        return;
+        return onResume(this.#host, this.loaded, slot, message);
       case "share-claim-turn":
         return this.#turns.onClaim(from, slot, message);
       case "share-turn":

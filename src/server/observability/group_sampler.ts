@@ -19,7 +19,9 @@ type Send<N extends keyof typeof apis> = (
   request: { api: N; body: RequestOf<(typeof apis)[N]>; caller: Caller; signal: AbortSignal },
 ) => Promise<{ readonly kind: string; readonly body?: ResponseOf<(typeof apis)[N]> }>;
 /** Sends a request to this node or a peer. The result has no body if the request failed. */
-export type RequestAt = Send<"ListOffsets"> & Send<"DescribeBacklog">;
+export type RequestAt = Send<"ListOffsets"> &
+  Send<"DescribeBacklog"> &
+  Send<"DescribeShareProgress">;
 
 /** Bound the size and the duration of a sample. A series is one topic of one group. */
 const limits = { seriesMax: 2000, offsetsMax: 20_000 } as const;

@@ -2,10 +2,11 @@
 // the partition leaders report locks and traffic. Sum a metric over the nodes.
 
 import { topicMetricsMax } from "../../limits/limits.ts";
+import { internalCaller } from "../../contracts/host/node_contract.ts";
 import { AcknowledgeType, countFinished, countRecords } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import { endOffsets, sampleQueues } from "./group_sampler.ts";
+import { endOffsets, sampleQueues, timeoutMs } from "./group_sampler.ts";
 import {
   counter,
   gauge,
@@ -17,6 +18,9 @@ import {
 import { UnreadAges, type UnreadSeries } from "./unread_ages.ts";
 
 type LoadedGroup = readonly [id: string, ReturnType<Broker["shares"]["loaded"]["inGroup"]>];
+
+/** The most queues for which one scrape asks the leaders about deleted jobs. */
+const surveysMax = 32;
 
 export function shareMetrics(sources: MetricSources): Metric[] {
   const { broker } = sources;
@@ -71,6 +75,11 @@ export function shareMetrics(sources: MetricSources): Metric[] {
       () => shares.loaded.expiredCount,
     ),
     counter(
+      "share_malformed_options_total",
+      "Jobs of tracked queues with an option whose value is invalid, and is ignored.",
+      () => shares.malformed.count,
+    ),
+    counter(
       "share_dead_letters_total",
       "Dead letters that were committed.",
       () => shares.deadLetters.writtenCount,
@@ -95,19 +104,50 @@ async function lagsOf({ broker, request }: MetricSources): Promise<Sample[]> {
   const queues = sampleQueues(broker);
   const slots = queues.flatMap(({ partitions }) => partitions.map(({ slot }) => slot));
   const logStarts = new Map(slots.map((slot) => [slot, broker.image.logStartOf(slot)]));
-  const ends = await endOffsets(broker, slots, request);
-  return queues.flatMap(({ group, topic, partitions }): Sample[] => {
-    const lags = partitions.map(
-      ({ slot, state }) =>
-        countRecords(
-          state,
-          logStarts.get(slot) ?? 0,
-          ends.get(slot) ?? -1,
-          broker.image.offsetGapsOf(slot),
-        ).lag,
-    );
+  const trimmed = queues.filter(({ partitions }) =>
+    partitions.some(
+      ({ slot, state }) => state.startOffset >= 0 && state.startOffset < (logStarts.get(slot) ?? 0),
+    ),
+  );
+  const [ends, surveyed] = await Promise.all([
+    endOffsets(broker, slots, request),
+    Promise.all(
+      trimmed
+        .slice(0, surveysMax)
+        .map(async (each) => [each, await surveyLags({ broker, request }, each)] as const),
+    ),
+  ]);
+  const exact = new Map(surveyed);
+  return queues.flatMap((queue): Sample[] => {
+    const { group, topic, partitions } = queue;
+    const lags =
+      exact.get(queue) ??
+      partitions.map(
+        ({ slot, state }) =>
+          countRecords(
+            state,
+            logStarts.get(slot) ?? 0,
+            ends.get(slot) ?? -1,
+            broker.image.offsetGapsOf(slot),
+          ).lag,
+      );
     return lags.includes(-1) ? [] : [[group, topic, lags.reduce((sum, lag) => sum + lag, 0)]];
   });
+}
+
+/** A job whose record is deleted is unfinished only while it runs, which only its leader knows. */
+async function surveyLags(
+  { broker, request }: Pick<MetricSources, "broker" | "request">,
+  { group, topic }: { readonly group: string; readonly topic: string },
+): Promise<number[] | undefined> {
+  const { body } = await request(broker.settings.nodeId, {
+    api: "DescribeShareProgress",
+    body: { groupId: group, deadLetterTopic: "", resets: [], previewsDeletion: false },
+    caller: internalCaller,
+    signal: AbortSignal.timeout(timeoutMs),
+  });
+  const lags = body?.partitions.filter((each) => each.topic === topic).map(({ lag }) => lag);
+  return lags?.length ? lags : undefined;
 }
 
 function unfinishedOf(broker: Broker): UnreadSeries[] {

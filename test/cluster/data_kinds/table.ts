@@ -114,7 +114,7 @@ export const table = {
   reset: {
     title: "Reset",
     explanation:
-      "`pyralog group reset` moves a group. With `--dry-run`, it shows the old and new offsets, and how many jobs it would skip or run again. The table shows a reset to the end. A reset backward also forgets cancels and results, so canceled jobs and dropped duplicates run.",
+      "`pyralog group reset` moves a group. With `--dry-run`, it shows the old and new offsets, and how many jobs it would skip or run again. The table shows a reset to the end. A reset backward runs finished jobs again, but no canceled job and no dropped duplicate.",
     cells: {
       records: kept,
       offsets: removed(/\b2 +4\b/),
@@ -165,7 +165,7 @@ export const table = {
   exportImport: {
     title: "Export and import",
     explanation:
-      "[An export](command_line.md#export-and-import) has one topic, and nothing about its groups. Export a dead-letter topic like any other. A queue on the new topic would run every job, also the finished ones, so move a queue with a mirror instead.",
+      "[An export](command_line.md#export-and-import) has one topic, and nothing about its groups. Export a dead-letter topic like any other. A queue on the new topic would run every job, also the finished ones, the canceled ones and the duplicates, so move a queue with a mirror instead.",
     cells: {
       records: kept,
       offsets: notCopied,

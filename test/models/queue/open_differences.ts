@@ -3,7 +3,7 @@
 
 import type { Difference, OpenDifference } from "../harness/subject.ts";
 import * as model from "./model.ts";
-import { errorOf, type State } from "./step.ts";
+import type { State } from "./step.ts";
 
 type Found = Difference<State>;
 
@@ -12,7 +12,6 @@ const hasRun = ({ script }: Found, step: RegExp): boolean => script.some((line) 
 const groupOf = ({ view }: Found): string => view.split(".")[0] ?? "";
 const queueOf = (found: Found) => found.state.topic.queues.get(groupOf(found));
 const rowsOf = ({ topic }: State) => model.queuesOf(topic).flatMap(({ rows }) => rows);
-const isDropped = ({ state }: model.Row): boolean => state === "canceled" || state === "duplicate";
 
 /** The jobs that the last line has appended to the topic. */
 function appendedJobs({ before, state }: Found): model.Job[] {
@@ -39,17 +38,6 @@ function meetsDelayedJob(found: Found, applies: (ifExists: string) => boolean): 
   );
 }
 
-/** Whether one of the jobs has a matching `ifExists`, and follows another job of its ID. */
-function followsItsId(
-  jobs: readonly model.Job[],
-  applies: (ifExists?: string) => boolean,
-): boolean {
-  return jobs.some(
-    ({ id, ifExists }, index) =>
-      id && applies(ifExists) && jobs.findIndex((job) => job.id === id) < index,
-  );
-}
-
 function differsOnlyIn({ expected, actual }: Found, ...fields: string[]): boolean {
   const without = (value: unknown) =>
     [value]
@@ -61,7 +49,6 @@ function differsOnlyIn({ expected, actual }: Found, ...fields: string[]): boolea
 
 const isReplace = (ifExists?: string): boolean => ifExists === "replace";
 const isOfQueue = (found: Found): boolean => queueOf(found) !== undefined;
-const jobsOf = ({ topic }: State): model.Job[] => topic.records.map(({ job }) => job);
 
 /** Whether the last line has reset the view's queue without skipping a job. */
 function resetsBackward(found: Found): boolean {
@@ -106,9 +93,6 @@ function subtract(list: readonly unknown[], others: readonly unknown[]): unknown
   return rest;
 }
 
-const runsDeletedJob = (found: Found): boolean =>
-  (queueOf(found)?.running ?? []).some(({ record }) => record?.isDeleted);
-
 export const openDifferences: readonly OpenDifference<State>[] = [
   {
     name: "send-misses-delayed-job",
@@ -151,35 +135,6 @@ export const openDifferences: readonly OpenDifference<State>[] = [
       rowsOf(found.state).some(({ state, blocks }) => state === "canceled" && blocks === "queue"),
   },
   {
-    name: "headers-set-options",
-    fault: "a job that is sent with a received job's headers gets that job's ID and options",
-    matches: (found) =>
-      found.view === "records" &&
-      lastLine(found).includes(".sendWithHeadersOf(") &&
-      Array.isArray(found.actual) &&
-      found.actual.length === found.state.topic.records.length,
-  },
-  {
-    name: "undeclared-queue-ignores-ids",
-    fault:
-      "after its topic or group was deleted, a queue accepts the ID and the options of a job, and ignores them",
-    matches: (found) =>
-      found.view === "result" &&
-      [...found.state.topic.queues.values()].some(
-        ({ group, isDeclared, settings }) =>
-          !isDeclared && settings.trackJobs && lastLine(found).includes(`${group}.send(`),
-      ) &&
-      Array.isArray(found.expected) &&
-      found.expected.some((result) => errorOf(result) === "/declare/"),
-  },
-  {
-    name: "removed-job-has-no-outcome",
-    fault:
-      "a job that a trim, retention or a reset has removed is unknown, or shows its ID's previous outcome",
-    continues: true,
-    matches: (found) => expectedRow(found)?.state === "removed",
-  },
-  {
     name: "delayed-cancel-has-no-outcome",
     fault:
       "a delayed job that the topic or another queue has canceled is unknown, or shows its ID's previous outcome",
@@ -187,50 +142,6 @@ export const openDifferences: readonly OpenDifference<State>[] = [
     matches: (found) =>
       expectedRow(found)?.record === null &&
       hasRun(found, new RegExp(`: (?!${groupOf(found)})\\w+\\.cancel\\(`)),
-  },
-  {
-    name: "reset-runs-dropped-jobs",
-    fault: "a reset backward runs canceled jobs and dropped duplicates",
-    matches: (found) =>
-      resetsBackward(found) &&
-      (queueOf(found)?.rows ?? []).some((row) => isDropped(row) && !row.record?.isDeleted) &&
-      /counts|jobs\(\)/.test(found.view),
-  },
-  {
-    name: "reset-forgets-outcomes",
-    fault: "a reset that does not skip a job forgets all outcomes, also a reset to the end",
-    matches: (found) => resetsBackward(found) && /lookUp|jobs\((done|canceled)\)/.test(found.view),
-  },
-  {
-    name: "replay-replaces",
-    fault:
-      "a reset or a new queue applies the replacements in the topic again, so the earlier jobs do not run",
-    matches: (found) =>
-      replaysTopic(found) &&
-      queueOf(found)?.settings.trackJobs === true &&
-      followsItsId(jobsOf(found.state), isReplace),
-  },
-  {
-    name: "import-drops-jobs",
-    fault:
-      "an import applies ifExists again, so it drops or replaces jobs of an ID that was used before",
-    matches: (found) =>
-      isOfQueue(found) &&
-      (lastLine(found) === "exportImport()"
-        ? followsItsId(jobsOf(found.before), (ifExists) => ifExists !== undefined)
-        : // The imported records have kept the header, which the model's records lack.
-          hasRun(found, /^exportImport/) &&
-          replaysTopic(found) &&
-          followsItsId(jobsOf(found.state), () => true)),
-  },
-  {
-    name: "promotion-forgets-ids",
-    fault: "after a clean promotion, the jobs from before it make no new job a duplicate",
-    matches: (found) =>
-      hasRun(found, /^promote\(\)/) &&
-      rowsOf(found.state).some(
-        ({ job, state }) => state === "duplicate" && appendedJobs(found).includes(job),
-      ),
   },
   {
     name: "redrive-reaches-other-queues",
@@ -269,39 +180,6 @@ export const openDifferences: readonly OpenDifference<State>[] = [
       "the list of dead jobs lacks those whose records are deleted, and those from before a reset or the start of tracking",
     continues: true,
     matches: (found) => (compareDeadJobs(found)?.missingCount ?? 0) > 0,
-  },
-  {
-    name: "trim-hides-running-job",
-    fault: "a running job whose record was deleted is not listed",
-    continues: true,
-    matches: (found) =>
-      found.view.endsWith(".jobs()") &&
-      runsDeletedJob(found) &&
-      Array.isArray(found.expected) &&
-      // A job's error can be missing too, as "due-job-loses-error" says.
-      differsOnlyIn(
-        { ...found, expected: found.expected.filter(({ value }) => value !== null) },
-        "error",
-      ),
-  },
-  {
-    name: "trim-miscounts-waiting-jobs",
-    fault:
-      "a running job whose record was deleted is missing from the lag, so too few jobs count as waiting or retrying",
-    matches: (found) =>
-      /counts|metrics/.test(found.view) &&
-      runsDeletedJob(found) &&
-      differsOnlyIn(found, "waiting", "retrying", "lag"),
-  },
-  {
-    name: "restart-counts-running-as-waiting",
-    fault:
-      "after a restart, the jobs that are still running count as waiting until a request loads the queue",
-    continues: true,
-    matches: (found) =>
-      lastLine(found).startsWith("restart(") &&
-      found.view.endsWith(".counts") &&
-      differsOnlyIn(found, "waiting", "running"),
   },
   {
     name: "due-job-loses-error",

@@ -266,7 +266,7 @@ test("defaults: a reset and a deletion count a queue's jobs, and wait for a runn
     expect((await node().http(method, group + path, body)).body.detail).toContain("hold 1 job");
   await node().http("POST", `${group}/release`, { receipts: [first] });
 
-  const replay = { repeated: 3, skipped: 0, isUpperBound: false };
+  const replay = { repeated: 3, skipped: 0, isUpperBound: false, mayRunCanceled: false };
   const { groups } = node().client.admin;
   expect((await groups.reset(topic, { to: "earliest", dryRun: true })).jobs).toEqual(replay);
   expect((await node().http("DELETE", `${group}?dryRun=true`)).body).toEqual({ jobs: replay });

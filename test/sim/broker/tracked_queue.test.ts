@@ -424,11 +424,11 @@ test("tracked queue: after a reset, a job that runs again is no reason to drop a
   send(cluster, job, { id: "b" });
   expect([cancel(cluster, "b"), drain(cluster)]).toEqual([1, [0]]);
   reset(cluster, 0, false);
-  expect(statesOf(lookUp(cluster, "a", "b"))).toBe("0:waiting 1:waiting");
+  expect(statesOf(lookUp(cluster, "a", "b"))).toBe("0:waiting 1:canceled");
   send(cluster, job, job);
   expect([confirmJobs(cluster, 2, 3).duplicates, drain(cluster)]).toEqual([
     [0, 1],
-    [0, 1, 2],
+    [0, 2],
   ]);
 });
 
@@ -449,7 +449,7 @@ test("tracked queue: a reset that skips ahead and a trim finish only the jobs be
     timeoutMs: 1000,
   });
   expect([statesOf(lookUp(cluster, "2", "3", "6")), drain(cluster)]).toEqual([
-    "-1:unknown -1:unknown 6:canceled",
+    "2:removed 3:removed 6:canceled",
     [7, 4],
   ]);
   expect(progressOf(cluster)).toMatchObject({ startOffset: 5, lag: 1, retried: 1, deleted: 2 });

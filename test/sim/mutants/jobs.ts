@@ -7,6 +7,7 @@ const places = "src/core/queue/select/tracked/job_places.ts";
 const lanes = "src/core/queue/select/tracked/lanes.ts";
 const requests = "src/core/queue/jobs/job_requests.ts";
 const tests = "test/sim/broker/tracked_queue.test.ts";
+const operations = "test/sim/broker/tracked_operations.test.ts";
 const calm = { nodes: 1, faults: "", workloads: "", trackedQueue: 1 };
 const busy = { ...calm, durationMs: 4000, thinkMs: 30, networkMsMax: 1, diskMsMax: 1 };
 const split = {
@@ -98,7 +99,7 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-redrive-keeps-if-exists",
     description: "a redriven job is dropped, or replaces a newer one (rule 9)",
-    edits: [["src/admin/job_protocol/job_sends.ts", "key === JobHeader.ifExists", "false"]],
+    edits: [["src/wire/job_options.ts", "!dropped.includes(key)", "true"]],
     violation: /J9/,
     overrides: busy,
   },
@@ -175,6 +176,20 @@ export const jobBugs: readonly PlantedBug[] = [
 ];
 
 export const scriptedJobBugs: readonly ScriptedBug[] = [
+  {
+    name: "jobs-replay-runs-dropped",
+    description: "a reset runs canceled jobs and duplicates (rule 11)",
+    edits: [[selector, "isDecided && this.#dropped.has(offset)", "false"]],
+    test: [operations, "a reset backward repeats"],
+    violation: failed,
+  },
+  {
+    name: "jobs-show-earlier-outcome",
+    description: "an ID whose job was deleted unseen shows the outcome of an earlier job (rule 10)",
+    edits: [[selector, "this.outcomes.add(none, job, JobState.removed, 0);", "return;"]],
+    test: [operations, "while no leader has it loaded"],
+    violation: failed,
+  },
   {
     name: "jobs-rate-not-stored",
     description: "a new leader starts with an empty rate window",

@@ -204,6 +204,10 @@ const jobs = Type.Optional(
       repeated: Type.Integer({ description: "Finished jobs that run again." }),
       skipped: Type.Integer({ description: "Unfinished jobs that never run." }),
       isUpperBound: Type.Boolean({ description: "The counts may be too high." }),
+      mayRunCanceled: Type.Boolean({
+        description:
+          "Canceled jobs and duplicates may be among the repeated ones. Such a reset needs `runCanceled`.",
+      }),
     },
     { description: "Only for a queue." },
   ),
@@ -226,6 +230,12 @@ const groupReset = model("GroupReset", {
     }),
   ),
 });
+const runCanceled = Type.Optional(
+  Type.Boolean({
+    description:
+      "Resets a tracked queue even to before the oldest canceled job or duplicate that it remembers. Default false.",
+  }),
+);
 const resetRequest = strictModel("ResetGroupRequest", {
   to: Type.String({ maxLength: 1024, description: `${resetTargetForms}.`, examples: ["earliest"] }),
   topics: Type.Optional(
@@ -236,6 +246,7 @@ const resetRequest = strictModel("ResetGroupRequest", {
         "TOPIC or TOPIC/PARTITION. Default: every topic for which the group has committed offsets.",
     }),
   ),
+  runCanceled,
 });
 const offsetsSchema = Type.Array(
   strictModel("TopicPartitionOffset", {
@@ -496,6 +507,7 @@ export function groupRoutes(gateway: Gateway) {
         await awaitCoordinator(session, group);
         const { offsets: _, ...outcome } = await resetGroup(resetHost(session), group, {
           to: body.offsets.map((each) => (each.before === none ? { ...each, before: null } : each)),
+          runCanceled: body.runCanceled,
         });
         const offsets = await groupOffsets(session, group);
         session.retain(offsets.length * lagPartitionBytes);
@@ -524,7 +536,7 @@ export function groupRoutes(gateway: Gateway) {
         },
         query: noQuery,
         parse: jsonParser(gateway),
-        body: strictModel("AlterOffsetsRequest", { offsets: offsetsSchema }),
+        body: strictModel("AlterOffsetsRequest", { offsets: offsetsSchema, runCanceled }),
         response: {
           200: responseSchema(alteredOffsets, "The lag after the reset."),
           ...problems(...bodyErrors, 404, 409),

@@ -196,6 +196,16 @@ const received = model("ReceiveResponse", {
   records: Type.Array(
     model("QueueRecord", {
       ...recordViewSchema.properties,
+      id: Type.Optional(
+        Type.String({
+          description:
+            "This and the next four fields are the options that the job was sent with. `headers` lacks them.",
+        }),
+      ),
+      ifExists: Type.Optional(Type.String({ description: "skip, rerun or replace." })),
+      priority: Type.Optional(Type.Integer()),
+      attempts: Type.Optional(Type.Integer()),
+      backoffMs: Type.Optional(Type.Integer()),
       deliveryCount: Type.Integer({ description: "1 for the first delivery." }),
       receipt: Type.String({
         description: "Accepts, releases or rejects the record, or renews its lock.",

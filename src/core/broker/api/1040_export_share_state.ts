@@ -18,7 +18,7 @@ import {
   type Shard,
   versionAt,
 } from "../../coordinator/coordinator.ts";
-import { moveState, OffsetMap } from "../../queue/queue.ts";
+import { moveState, OffsetMap, recoveryDigestOf } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
@@ -55,6 +55,9 @@ function resultsOf(broker: Broker, { shares }: Shard, request: Request): Respons
       const { end } = image.epochEnd(slot, exported.logEpoch, offset(Number.MAX_SAFE_INTEGER));
       const kept = end < 0 ? null : OffsetMap.of([{ from: 0, to: end }], 0);
       if (kept !== null) exported = moveState(exported, kept, broker.partitions.clock.time).state;
+      // No leader has loaded the state since a recovery.
+      if (exported.tracked && exported.tracked.recovery !== recoveryDigestOf(topic))
+        exported = { ...exported, tracked: { ...exported.tracked, replayOffset: -1 } };
     }
     const state = exported === null ? noBytes : encodeExportedState(exported);
     bytes += state.byteLength;

@@ -14,6 +14,7 @@ import type {
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import type { DeliveryState } from "../../../contracts/log/share.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { coordinatorBatchBytes, shareStateBytesMax } from "../../../limits/limits.ts";
 import { isRejected } from "../../../wire/rejection.ts";
@@ -25,7 +26,7 @@ import {
   versionAt,
 } from "../../coordinator/coordinator.ts";
 import { ConfigResource } from "../../metadata/metadata.ts";
-import { moveState, OffsetMap } from "../../queue/queue.ts";
+import { moveState, OffsetMap, recoveryDigestOf } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { changeGroups, type GroupChange } from "../group_steps.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
@@ -78,8 +79,17 @@ function importPartition(
   { shares }: Shard,
   operation: Operation,
   group: string,
-  { topic: name, partition, origin, expectedVersion, state: bytes, ranges, baseOffset }: Partition,
+  given: Partition,
 ): Result | number {
+  const {
+    topic: name,
+    partition,
+    origin,
+    expectedVersion,
+    state: bytes,
+    ranges,
+    baseOffset,
+  } = given;
   const topic = image.topicByName(name);
   const slot = topic?.slotOf(partition);
   if (topic === undefined || slot === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
@@ -92,9 +102,28 @@ function importPartition(
   if ((origin !== null && origin !== source) || versionAt(shares, key) !== expectedVersion)
     return ErrorCode.FENCED_STATE_EPOCH;
   const { state, isWhole } = moveState(exported, map, partitions.clock.time);
+  const stored = shares.byId.get(group)?.partitions.get(topic.id)?.get(partition);
+  // A mirror that is still running copies the state again after its promotion has done so.
+  const isExact = isWhole && (given.isFinal || (origin !== null && hasSameProgress(stored, state)));
+  // Any other copy may be older than the jobs that have run, so the next leader sets a new replay offset.
+  const tracked = state.tracked && {
+    ...state.tracked,
+    replayOffset: isExact ? state.tracked.replayOffset : -1,
+    recovery: recoveryDigestOf(topic),
+  };
   // The epochs of the other cluster mean nothing here.
-  const code = planImport(shares, operation, key, { ...state, logEpoch: image.epochOf(slot) });
+  const logEpoch = image.epochOf(slot);
+  const code = planImport(shares, operation, key, { ...state, tracked, logEpoch });
   return code === ErrorCode.NONE ? { version: versionAt(shares, key), isWhole } : code;
+}
+
+/** A stored state has the replay offset of the source only if its import was exact. */
+function hasSameProgress(stored: DeliveryState | undefined, next: DeliveryState): boolean {
+  return (
+    stored?.tracked?.replayOffset === next.tracked?.replayOffset &&
+    stored?.ordered?.scanOffset === next.ordered?.scanOffset &&
+    stored?.ordered?.unfinished === next.ordered?.unfinished
+  );
 }
 
 export const importShareState = defineHandler<Request, Response>("ImportShareState", handle);

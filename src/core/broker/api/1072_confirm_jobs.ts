@@ -34,7 +34,9 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     (result) => {
       if (result !== null && isJobsError(result))
         return broker.reply(call, { ...blank, ...result });
-      const { isTracked, isOrdered } = broker.shares.rulesOf(groupId);
+      const { isOrdered, ...rules } = broker.shares.rulesOf(groupId);
+      // Without a state, the queue must be declared before it applies the options of a job.
+      const isTracked = rules.isTracked && result !== null;
       const duplicates = result ?? offsets.map(() => -1);
       broker.reply(call, { ...blank, duplicates, isTracked, isOrdered });
     },

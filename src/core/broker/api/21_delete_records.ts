@@ -77,7 +77,9 @@ function handle(broker: Broker, call: DeleteCall): void {
     broker.partitions.whenOpen(slotOf(job), (code) => {
       job.code = code === ErrorCode.NONE ? validate(broker, job) : code;
       if (job.code === ErrorCode.NONE)
-        findBatch(broker, call, job, () => awaitSnapshot(broker, job, finishOne));
+        findBatch(broker, call, job, () =>
+          awaitQueues(broker, call, job, () => awaitSnapshot(broker, job, finishOne)),
+        );
       else finishOne();
     });
   }
@@ -119,6 +121,13 @@ function awaitSnapshot({ image, partitions }: Broker, job: Job, done: () => void
     job.code = code;
     done();
   });
+}
+
+/** Only its record has the ID of a waiting job, which a tracked queue needs to report the job as removed. */
+function awaitQueues(broker: Broker, call: DeleteCall, job: Job, done: () => void): void {
+  const topic = job.topicMetadata;
+  if (topic === undefined || topic.holds.size === 0) return done();
+  broker.shares.jobs.whenIndexed(call, topic, done);
 }
 
 function slotOf(job: Job): Slot {

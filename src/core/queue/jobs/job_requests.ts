@@ -4,13 +4,15 @@
 //
 // The save fences earlier leaders, so a response never reports what a failover could take back.
 
+import { noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
-import { truncateGroupId } from "../../coordinator/groups.ts";
+import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
+import type { Topic } from "../../metadata/metadata.ts";
 import { PageReader } from "../select/page_reader.ts";
 import type { Selector } from "../select/selector.ts";
 import type { Supplies } from "../select/supplier.ts";
@@ -93,6 +95,16 @@ export class JobRequests {
     run(this.#serve(ownerOf(call), target, slot, work), done);
   }
 
+  /** Calls `done` once the topic's tracked queues know the IDs of their jobs, or have failed to read them. */
+  whenIndexed(call: Call, { name, holds }: Topic, done: () => void): void {
+    const { configs } = this.#supplies.host.image;
+    const groups = [...holds.keys()].filter((group) => configs.shareRules(group).isTracked);
+    const finishOne = countdown(groups.length, done);
+    const target = { topic: name, partition: 0, ids: [noBytes], offsets: [], needsTracking: true };
+    for (const groupId of groups)
+      this.serve(call, { ...target, groupId }, () => waitFor<object>((end) => end({})), finishOne);
+  }
+
   #locate({ topic: name, partition, ids, offsets, ...target }: JobsTarget): Slot | JobsError {
     const { image, partitions } = this.#supplies.host;
     const fail = (errorCode: number, errorMessage: string) => ({ errorCode, errorMessage });
@@ -128,10 +140,9 @@ export class JobRequests {
     const loaded = yield* waitFor<LoadedPartition | number>((done) =>
       this.#loaded.whenLoaded(groupId, slot, owner, done, creates),
     );
+    // The configs of a group outlast its deletion, and that of its topic.
     if (loaded === ErrorCode.FENCED_STATE_EPOCH && !creates)
-      return target.needsTracking && !host.image.configs.shareRules(groupId).isTracked
-        ? untracked(groupId)
-        : null;
+      return target.needsTracking ? untracked(groupId) : null;
     if (loaded === ErrorCode.GROUP_ID_NOT_FOUND) return { errorCode: loaded, errorMessage: null };
     if (typeof loaded === "number") return notLeader;
     const end = host.partitions.highWatermarkOf(slot);

@@ -61,17 +61,23 @@ export interface JobQuery {
 
 /**
  * Passes the matching jobs to `visit` in the order of their offsets, with the page at their record, until
- * it returns false. `nextOffset` is where the search can continue, or -1 at the end.
+ * it returns false. A running job whose record is deleted has no page. `nextOffset` is where the search can continue, or -1 at the end.
  */
 export function* searchJobs(
   queue: OpenedQueue,
   { states, key, fromOffset }: JobQuery,
-  visit: (job: JobView, page: RecordPage) => boolean,
+  visit: (job: JobView, page: RecordPage | null) => boolean,
 ): Steps<{ readonly nextOffset: number } | JobsError> {
   const { state, tracked, loaded } = queue;
   const cursor = new LogCursor(queue);
   const digest = key && digestOfKey(key);
-  let at = Math.max(fromOffset, cursor.logStart);
+  const { logStart } = cursor;
+  if (states & JobState.running && key === null)
+    for (const { offset } of state.locksBelow(logStart)) {
+      const job = offset < fromOffset ? undefined : state.describe(offset, null, loaded.rules);
+      if (job !== undefined && !visit(job, null)) return { nextOffset: offset + 1 };
+    }
+  let at = Math.max(fromOffset, logStart);
   const started = state.startedOffsets(states, at, digest, jobsPerRequestMax);
   const ended =
     states & finishedStates ? tracked?.outcomes.list(states, at, jobsPerRequestMax) : [];

@@ -1,17 +1,8 @@
 // Reads the options of a job from the headers of its record (contracts/log/jobs.ts).
 
 import { hasBytesAt } from "../../../base/arrays.ts";
-import {
-  type IfExists,
-  ifExistsValues,
-  jobAttemptsMax,
-  JobHeader,
-  jobIdBytesMax,
-  priorityDefault,
-  priorityLast,
-} from "../../../contracts/log/jobs.ts";
-import { retryDelayMsMax } from "../../../contracts/log/share.ts";
-import { decimalAt } from "../../../wire/delayed_records.ts";
+import { type IfExists, JobHeader, priorityDefault } from "../../../contracts/log/jobs.ts";
+import { optionParsers } from "../../../wire/job_options.ts";
 import { Varints } from "../../../wire/varints.ts";
 
 /** The `backoffMs` of a job that has none of its own. */
@@ -25,10 +16,12 @@ const names = {
   attempts: encoder.encode(JobHeader.attempts),
   backoffMs: encoder.encode(JobHeader.backoffMs),
 };
-const ifExistsBytes = ifExistsValues.map((value) => encoder.encode(value));
 const fields = new Varints();
 
-/** `bytes` are a record's headers, from their count on. They may be malformed in a mirrored batch. */
+/**
+ * `bytes` are a record's headers, from their count on. They may be malformed in a mirrored batch. `malformed`
+ * names a header whose value is ignored.
+ */
 export function readJobHeaders(bytes: Uint8Array) {
   const { length: end } = bytes;
   let id: Uint8Array | null = null;
@@ -36,6 +29,7 @@ export function readJobHeaders(bytes: Uint8Array) {
   let priority = priorityDefault;
   let attempts = 0;
   let backoffMs = none;
+  let malformed: string | null = null;
   fields.reset(bytes);
   for (let count = fields.int32(end); count > 0 && !fields.failed; count -= 1) {
     const nameSize = fields.int32(end);
@@ -44,21 +38,23 @@ export function readJobHeaders(bytes: Uint8Array) {
     const size = fields.int32(end);
     const at = fields.position;
     if (fields.failed || !fields.skip(size, end, -1)) break;
-    if (hasBytesAt(bytes, name, nameSize, names.id))
-      id = size > 0 && size <= jobIdBytesMax ? bytes.subarray(at, at + size) : null;
-    else if (hasBytesAt(bytes, name, nameSize, names.ifExists))
-      ifExists =
-        ifExistsValues[ifExistsBytes.findIndex((each) => hasBytesAt(bytes, at, size, each))];
-    else if (hasBytesAt(bytes, name, nameSize, names.priority))
-      priority = within(decimalAt(bytes, at, at + size), 1, priorityLast, priorityDefault);
-    else if (hasBytesAt(bytes, name, nameSize, names.attempts))
-      attempts = within(decimalAt(bytes, at, at + size), 1, jobAttemptsMax, 0);
-    else if (hasBytesAt(bytes, name, nameSize, names.backoffMs))
-      backoffMs = within(decimalAt(bytes, at, at + size), 0, retryDelayMsMax, none);
+    if (hasBytesAt(bytes, name, nameSize, names.id)) {
+      id = optionParsers.id(bytes, at, size);
+      if (id === null) malformed = JobHeader.id;
+    } else if (hasBytesAt(bytes, name, nameSize, names.ifExists)) {
+      ifExists = optionParsers.ifExists(bytes, at, size) ?? undefined;
+      if (ifExists === undefined) malformed = JobHeader.ifExists;
+    } else if (hasBytesAt(bytes, name, nameSize, names.priority)) {
+      priority = optionParsers.priority(bytes, at, size) ?? 0;
+      if (priority === 0) malformed = JobHeader.priority;
+    } else if (hasBytesAt(bytes, name, nameSize, names.attempts)) {
+      attempts = optionParsers.attempts(bytes, at, size) ?? 0;
+      if (attempts === 0) malformed = JobHeader.attempts;
+    } else if (hasBytesAt(bytes, name, nameSize, names.backoffMs)) {
+      backoffMs = optionParsers.backoffMs(bytes, at, size) ?? none;
+      if (backoffMs === none) malformed = JobHeader.backoffMs;
+    }
   }
-  return { id, ifExists, priority, attempts, backoffMs };
-}
-
-function within(value: number, min: number, max: number, fallback: number): number {
-  return min <= value && value <= max ? value : fallback;
+  if (id === null && ifExists !== undefined) malformed ??= JobHeader.ifExists;
+  return { id, ifExists, priority: priority || priorityDefault, attempts, backoffMs, malformed };
 }

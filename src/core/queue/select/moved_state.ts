@@ -11,14 +11,17 @@ import type { ExportedShareState } from "../../../../proto/records/exported_shar
 import { countLeading, elementAt } from "../../../base/arrays.ts";
 import {
   coveredEnd,
+  decidedEnd,
   type DeliveryState,
   packRuns,
   runsOf,
   truncateState,
 } from "../../../contracts/log/share.ts";
+import { digestOfKey } from "../../../wire/record_keys.ts";
+import type { Topic } from "../../metadata/metadata.ts";
 import type { KeyCursor } from "./by_key/key_cursor.ts";
 import { backoffKeyOf, keyOfBackoff, packKeys, unpackKeys } from "./by_key/stored_keys.ts";
-import { moveJobs } from "./tracked/stored_jobs.ts";
+import { endOfDropped, moveJobs } from "./tracked/stored_jobs.ts";
 import { type Backoff, decodePage, encodePage } from "../store/backoff_page.ts";
 
 type Range = { readonly from: number; readonly to: number };
@@ -67,20 +70,39 @@ export class OffsetMap {
   }
 }
 
+/** See `DeliveryState.tracked`. */
+export function recoveryDigestOf(topic: Topic | undefined): number {
+  const mark = topic?.recovery?.mark;
+  return mark === undefined ? 0 : digestOfKey(new TextEncoder().encode(mark));
+}
+
+/** The new log can have records before those of the map, and the moved state lacks their dropped jobs. */
+function moveTracking({ tracked, pages }: ExportedShareState, map: OffsetMap) {
+  if (tracked === null) return null;
+  const move = (offset: number): number => (offset <= 0 ? offset : map.move(offset));
+  const isLost = (offset: number): boolean => offset < map.end && !map.has(offset);
+  const { replayOffset, decidedOffset, droppedFrom } = tracked;
+  return {
+    ...tracked,
+    replayOffset: move(replayOffset),
+    decidedOffset: move(decidedOffset),
+    droppedFrom: droppedFrom < 0 ? -1 : move(Math.max(droppedFrom, endOfDropped(pages, isLost))),
+  };
+}
+
 /** `time` is the cluster's, in Unix ms. `isWhole` is false if deliveries were forgotten. */
-export function moveState(given: ExportedShareState, map: OffsetMap, time: number) {
-  // The copy may be older than the jobs that have run, so the next leader sets a new replay offset.
-  const exported = { ...given, tracked: given.tracked && { ...given.tracked, replayOffset: -1 } };
+export function moveState(exported: ExportedShareState, map: OffsetMap, time: number) {
   const original = { ...exported, runs: runsOf(exported) };
   const start = original.startOffset;
   const scanned = coveredEnd(original);
   // The runs of a group that has become ordered can end after its scan offset.
-  const covered = Math.max(scanned, coveredEnd({ ...original, ordered: null }));
+  const covered = Math.max(decidedEnd(original), coveredEnd({ ...original, ordered: null }));
   if (start < 0 || map.isIdentityBelow(covered)) return { state: exported, isWhole: true };
   if (exported.tracked && exported.ordered) {
     const move = (offset: number): number => (map.has(offset) ? map.move(offset) : -1);
     const state = moveJobs(exported, exported.ordered, move, map.move(scanned), time);
-    return { state, isWhole: map.end >= scanned };
+    const tracked = moveTracking(exported, map);
+    return { state: { ...state, tracked }, isWhole: map.end >= decidedEnd(original) };
   }
   // A reset leaves pages behind, whose entries are outside the state.
   const pages = exported.pages.map((page) => {

@@ -1,15 +1,17 @@
 // What a reset or a deletion does to the jobs of one partition, and the stored state after a reset that
-// skips ahead (ADR 267). A reset to the start offset or below forgets every delivery, as in Kafka. One that
-// skips ahead finishes only the jobs below its offset:
+// skips ahead (ADR 267). A reset to the start offset or below forgets every delivery, as in Kafka, but a tracked
+// queue keeps its outcomes and dropped jobs (ADR 410). One that skips ahead finishes only the jobs below its offset:
 //
 // 1. Job 0 waits for a retry, jobs 1 to 18 are finished, and job 19 has failed twice.
 // 2. An operator skips to offset 1.
 // 3. The start offset is 19, and job 19 has its remaining attempts. One job was skipped.
 
+import { noBytes } from "../../../base/arrays.ts";
 import {
   countFinished,
   countUnpassed,
   coveredEnd,
+  decidedEnd,
   type DeliveryState,
   finishedIn,
   packRuns,
@@ -21,7 +23,7 @@ import type { JobEffect } from "../../../text/job_effect.ts";
 import { hasFailed } from "../attempt.ts";
 import { KeyCursor } from "./by_key/key_cursor.ts";
 import { keyOfBackoff, packKeys, unpackKeys } from "./by_key/stored_keys.ts";
-import { skipJobs } from "./tracked/stored_jobs.ts";
+import { countDropped, skipJobs } from "./tracked/stored_jobs.ts";
 import { type Backoff, decodePage } from "../store/backoff_page.ts";
 import { countUsed, noGaps } from "../../../contracts/operations/offset_gaps.ts";
 
@@ -37,7 +39,7 @@ export function effectOfReset(
   logStart: number,
   target: number,
   gaps = noGaps,
-): JobEffect {
+): Omit<JobEffect, "mayRunCanceled"> {
   const retained = skipTo(paged, logStart);
   if (target <= Math.max(paged.state.startOffset, logStart))
     return {
@@ -48,6 +50,39 @@ export function effectOfReset(
   const { skipped, isUpperBound } = skipTo({ state: retained.state, pages: paged.pages }, target);
   const unused = countUnpassed(retained.state, gaps, 0, target);
   return { repeated: 0, skipped: skipped - unused, isUpperBound };
+}
+
+/** How many of the finished jobs from `target` on a reset leaves alone, because they were dropped. */
+export function countKeptDropped({ state, pages }: PagedState, target: number): number {
+  return state.tracked ? countDropped(pages, target, coveredEnd(state)) : 0;
+}
+
+/** Whether a tracked queue may have dropped jobs from `target` on that its state lacks. */
+export function lacksDroppedJobs(state: StoredState, target: number): boolean {
+  if (!state.tracked) return false;
+  const { droppedFrom } = state.tracked;
+  return target < Math.min(decidedEnd(state), droppedFrom < 0 ? Infinity : droppedFrom);
+}
+
+/**
+ * Returns the state of a tracked queue that scans the log again from `target` on. The next leader removes
+ * the unfinished jobs from the pages, and finds the outcomes and the dropped jobs there.
+ */
+export function rewindTo(state: StoredState, target: number): StoredState {
+  const decidedOffset = decidedEnd(state);
+  const { tracked = null } = state;
+  const counts = { unfinished: 0, retried: 0, archiving: 0 };
+  return {
+    ...state,
+    startOffset: target,
+    backoffs: { count: 0, end: 0 },
+    ordered: { scanOffset: target, ...counts, keys: noBytes, holders: [] },
+    tracked: tracked && {
+      ...tracked,
+      decidedOffset,
+      replayOffset: tracked.replayOffset < 0 ? -1 : Math.max(tracked.replayOffset, decidedOffset),
+    },
+  };
 }
 
 /** Returns the state in which every job below `target` is finished, and the other jobs are unchanged. */

@@ -100,6 +100,10 @@ const kinds: Record<SelectorKind, Open> = {
     const tracking = { secret: [1, 2, 3, 4], replayOffset: 0, recovery: 0, pages };
     const state = new TrackedSelector(stored, rules, loadedAt, backoffs, {
       ...tracking,
+      decidedOffset: 0,
+      droppedFrom: 0,
+      isLevel11: () => true,
+      onMalformed() {},
       time: loadedAt,
       wall: () => 0,
     });

@@ -119,6 +119,12 @@ export class Delivery {
   }
 }
 
+/** A running job. `count` includes the current delivery. */
+export interface JobLock {
+  readonly offset: number;
+  readonly count: number;
+}
+
 export interface ArchivingRecord {
   readonly offset: number;
   readonly count: number;
@@ -261,6 +267,16 @@ export abstract class Selector {
     for (const offset of this.activeOffsets())
       if (offset >= from && matches(offset, this.attemptAt(offset, null))) offsets.push(offset);
     return offsets.sort((a, b) => a - b).slice(0, countMax);
+  }
+
+  /** The running jobs below `end`, by offset. */
+  locksBelow(end: number): JobLock[] {
+    const locks = [];
+    for (const offset of this.inFlightCount > 0 ? this.activeOffsets() : []) {
+      const attempt = offset < end ? this.attemptAt(offset, null) : undefined;
+      if (attempt?.kind === "acquired") locks.push({ offset, count: attempt.count });
+    }
+    return locks.sort((a, b) => a.offset - b.offset);
   }
 
   /** Ends the backoff of a retrying job, unless it is due already. */

@@ -1,13 +1,14 @@
 // Creates the selector and the supplier of a partition. This is the only file that knows all their kinds.
 
 import { type DeliveryState, isArchiving } from "../../../contracts/log/share.ts";
-import { digestOfKey } from "../../../wire/record_keys.ts";
+import { release11Level } from "../../../contracts/operations/features.ts";
 import type { StoredPage } from "../store/backoff_page.ts";
 import type { Backoffs } from "../store/backoffs.ts";
 import { KeySelector } from "./by_key/key_selector.ts";
 import { KeySupplier } from "./by_key/key_supplier.ts";
 import { OffsetSelector } from "./by_offset/offset_selector.ts";
 import { OffsetSupplier } from "./by_offset/offset_supplier.ts";
+import { recoveryDigestOf } from "./moved_state.ts";
 import { type Selector, type SelectorKind, selectorKindOf } from "./selector.ts";
 import type { SuppliedPartition, Supplier, Supplies } from "./supplier.ts";
 import { TrackedSelector, type Tracking } from "./tracked/tracked_selector.ts";
@@ -24,24 +25,28 @@ function kindOf(
 }
 
 /**
- * After a reset, a promotion or a recovery, jobs that have run can be unfinished again. None of the jobs in
+ * After a reset, a failover or a recovery, jobs that have run can be unfinished again. None of the jobs in
  * the log at that time may be the reason to drop a new one.
  */
 function trackingOf(
-  { host }: Supplies,
-  { slot }: SuppliedPartition,
+  { host, malformed }: Supplies,
+  partition: SuppliedPartition,
   { tracked }: DeliveryState,
   pages: readonly StoredPage[],
 ): Tracking {
   const { image, partitions, random } = host;
-  const end = partitions.highWatermarkOf(slot);
-  const mark = image.slotTopic(slot)?.recovery?.mark;
-  const recovery = mark === undefined ? 0 : digestOfKey(new TextEncoder().encode(mark));
+  const end = partitions.highWatermarkOf(partition.slot);
+  const recovery = recoveryDigestOf(image.slotTopic(partition.slot));
+  const isLevel11 = (): boolean => host.image.featureLevel >= release11Level;
   const isContinued = tracked?.recovery === recovery && tracked.replayOffset >= 0;
   return {
     secret: tracked?.secret ?? Array.from({ length: 4 }, () => random.uint32() | 0),
     replayOffset: isContinued ? Math.min(tracked.replayOffset, end) : end,
     recovery,
+    decidedOffset: tracked?.decidedOffset ?? (isLevel11() ? end : 0),
+    droppedFrom: tracked?.droppedFrom ?? (isLevel11() ? 0 : -1),
+    isLevel11,
+    onMalformed: (offset, header) => malformed.add(partition, offset, header),
     pages: tracked ? pages : [],
     time: partitions.clock.time,
     wall: () => host.wall,
@@ -74,7 +79,7 @@ export function select(
       const tracking = trackingOf(supplies, partition, stored, pages);
       const selector = new TrackedSelector(stored, rules, now, backoffs, tracking);
       selector.gaps = gaps;
-      selector.isDirty = tracking.replayOffset !== stored.tracked?.replayOffset;
+      selector.isDirty ||= tracking.replayOffset !== stored.tracked?.replayOffset;
       return [selector, new TrackedSupplier(supplies, partition, selector)];
     }
   }

@@ -8,6 +8,7 @@ import type { DeliveryState } from "../../../contracts/log/share.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
 import { oversizedErrorCode } from "../../partition/partition.ts";
 import type { ShareHost } from "../share_host.ts";
+import type { MalformedOptions } from "./malformed_options.ts";
 import type { RecordCaches } from "./record_caches.ts";
 import type { AcquiredRange, Delivery } from "./selector.ts";
 
@@ -82,6 +83,7 @@ export interface Supplies {
   readonly host: ShareHost;
   readonly caches: RecordCaches;
   readonly pages: PageReads;
+  readonly malformed: MalformedOptions;
   /** The partitions whose dead letters cannot be written now. */
   readonly stuck: { has(partition: SuppliedPartition): boolean };
 }

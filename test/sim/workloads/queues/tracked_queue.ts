@@ -2,7 +2,7 @@
 // arrive directly, in transactions, from the delay topic and from redrives. An operator cancels them, looks
 // them up, trims the log, and in the end resets the queue. checkers/job_model.ts has the invariants.
 
-import { isIfExistsHeader } from "../../../../src/admin/job_protocol/job_sends.ts";
+import { copyHeaders } from "../../../../src/wire/job_options.ts";
 import { ErrorCode } from "../../../../src/base/error_code.ts";
 import { topicId } from "../../../../src/base/ids.ts";
 import { Attribute } from "../../../../src/contracts/log/batch_summary.ts";
@@ -231,7 +231,7 @@ class Users {
       from = (letters.at(-1)?.offset ?? from - 1) + 1;
       const send = this.#newSend("redriven");
       const jobs = letters.slice(0, 5).map(({ key, headers }) => {
-        const kept = headers.filter((each) => !isDeadLetterHeader(each) && !isIfExistsHeader(each));
+        const kept = copyHeaders(headers, "sameJob").filter((each) => !isDeadLetterHeader(each));
         return this.#newJob(send, kept, key);
       });
       if (jobs.length === 0 || !scenario.areOperatorsActive) continue;

@@ -18,7 +18,7 @@ import { type JobOptions, none, unpackOptions } from "./job_options.ts";
 import { type JobTable, Phase } from "./job_table.ts";
 import { type LaneRules, Lanes } from "./lanes.ts";
 import { type ActiveJob, isRetrying } from "./stored_jobs.ts";
-import type { WaitingOffsets } from "./waiting_offsets.ts";
+import type { OffsetBits } from "./offset_bits.ts";
 
 /** Only a job that has had no place can become waiting. Without `options`, it needs `index` later. */
 export type Place =
@@ -38,7 +38,7 @@ interface Parts {
   readonly seed: number;
   readonly rules: LaneRules;
   /** These two have what a load has found. Every entry in `backoffs` is for a tracked job. */
-  readonly waiting: WaitingOffsets;
+  readonly waiting: OffsetBits;
   readonly backoffs: Backoffs;
   /** Called with 1 when a job becomes active, and with -1 when it no longer is. */
   readonly tally: (attempt: Attempt, change: number) => void;
@@ -47,7 +47,7 @@ interface Parts {
 export class JobPlaces {
   readonly #seed: number;
   readonly #tally: Parts["tally"];
-  readonly #waiting: WaitingOffsets;
+  readonly #waiting: OffsetBits;
   readonly #backoffs: Backoffs;
   readonly #active = new Map<number, ActiveJob>();
   #lanes: Lanes;
@@ -74,7 +74,7 @@ export class JobPlaces {
     }
   }
 
-  get waiting(): Pick<WaitingOffsets, "count" | "has" | "next"> {
+  get waiting(): Pick<OffsetBits, "count" | "has" | "next"> {
     return this.#waiting;
   }
 
@@ -166,10 +166,10 @@ export class JobPlaces {
   }
 
   /** Calls `finish` for each job in backoff below `end`, which must move it. They leave their pages together. */
-  finishBackoffsBelow(end: number, finish: (offset: number) => void): void {
+  finishBackoffsBelow(end: number, finish: (entry: Backoff) => void): void {
     for (const entry of this.#backoffs.takeBelow(end)) {
       this.#leaveBackoff(entry);
-      finish(entry.offset);
+      finish(entry);
     }
   }
 

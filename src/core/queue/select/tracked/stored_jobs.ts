@@ -4,7 +4,7 @@ import type { ExportedShareState } from "../../../../../proto/records/exported_s
 import { elementAt } from "../../../../base/arrays.ts";
 import { TrackedPageKind } from "../../../../contracts/log/jobs.ts";
 import { moveOutcomes } from "../../../../contracts/log/outcome_pages.ts";
-import { type DeliveryState, RecordState } from "../../../../contracts/log/share.ts";
+import { decidedEnd, type DeliveryState, RecordState } from "../../../../contracts/log/share.ts";
 import { type Attempt, hasFailed, loadAttempt, storedStateOf } from "../../attempt.ts";
 import {
   type Backoff,
@@ -21,7 +21,7 @@ import {
   unpackOptions,
 } from "./job_options.ts";
 import { Pages, pagesOfKind } from "./pages.ts";
-import { waitingIn, WaitingOffsets } from "./waiting_offsets.ts";
+import { OffsetBits, offsetsIn } from "./offset_bits.ts";
 
 type Summary = NonNullable<DeliveryState["ordered"]>;
 
@@ -118,13 +118,32 @@ export function skipJobs(
 ) {
   const isKept = ({ offset }: { readonly offset: number }): boolean => offset >= target;
   const waiting = pages
-    .flatMap(waitingIn)
+    .flatMap((bytes) => offsetsIn(bytes, TrackedPageKind.waiting))
     .filter((offset) => target <= offset && offset < summary.scanOffset);
   const scanOffset = Math.max(summary.scanOffset, target);
   const active = activeJobsOf(summary, from, Infinity).filter(isKept);
   const after = summarize(active, othersOf(waiting, backoffs.filter(isKept)), scanOffset);
   const skipped = summary.unfinished - after.ordered.unfinished + scanOffset - summary.scanOffset;
   return { ...after, skipped, isUpperBound: false };
+}
+
+/** How many canceled jobs and duplicates the pages have in [from, to). */
+export function countDropped(pages: Iterable<Uint8Array>, from: number, to: number): number {
+  let count = 0;
+  for (const bytes of pages)
+    for (const offset of offsetsIn(bytes, TrackedPageKind.dropped))
+      if (from <= offset && offset < to) count += 1;
+  return count;
+}
+
+/** The offset after the last canceled job or duplicate that `isLost` selects, or 0. */
+export function endOfDropped(
+  pages: ExportedShareState["pages"],
+  isLost: (offset: number) => boolean,
+): number {
+  return pages
+    .flatMap(({ bytes }) => offsetsIn(bytes, TrackedPageKind.dropped).findLast(isLost) ?? [])
+    .reduce((max, offset) => Math.max(max, offset + 1), 0);
 }
 
 /** `move` returns a record's offset in the new log, or `none`. `time` is the cluster's, in Unix ms. */
@@ -136,8 +155,11 @@ export function moveJobs(
   time: number,
 ): ExportedShareState {
   const { startOffset, pages: all } = exported;
-  const moveScanned = (offset: number) => (offset < summary.scanOffset ? move(offset) : none);
-  const moveUnfinished = (offset: number) => (offset < startOffset ? none : moveScanned(offset));
+  const decided = decidedEnd(exported);
+  const moveDecided = (offset: number) => (offset < decided ? move(offset) : none);
+  const moveSkipped = (offset: number) => (offset < startOffset ? move(offset) : none);
+  const moveUnfinished = (offset: number) =>
+    startOffset <= offset && offset < summary.scanOffset ? move(offset) : none;
   const moveAll = <T extends { readonly offset: number }>(jobs: readonly T[]): T[] =>
     jobs
       .map((job) => ({ ...job, offset: moveUnfinished(job.offset) }))
@@ -150,16 +172,21 @@ export function moveJobs(
     ...pagesOfKind(all, TrackedPageKind.rate),
     ...pagesOfKind(all, TrackedPageKind.outcomes).map(({ id, bytes }) => ({
       id,
-      bytes: moveOutcomes(bytes, moveScanned),
+      bytes: moveOutcomes(bytes, moveDecided),
     })),
   ];
   const store = new Pages(others);
-  const bits = new WaitingOffsets(store, [], 0, 0);
-  const waiting = all
-    .flatMap(({ bytes }) => waitingIn(bytes).map(moveUnfinished))
-    .filter((offset) => offset !== none)
-    .sort((a, b) => a - b);
-  for (const offset of waiting) bits.add(offset);
+  const moveBits = (kind: number, moveOne: typeof move): number[] => {
+    const bits = new OffsetBits(store, kind, [], 0, 0);
+    const offsets = all
+      .flatMap(({ bytes }) => offsetsIn(bytes, kind).map(moveOne))
+      .filter((offset) => offset !== none);
+    for (const offset of offsets) bits.add(offset);
+    return offsets;
+  };
+  const waiting = moveBits(TrackedPageKind.waiting, moveUnfinished);
+  moveBits(TrackedPageKind.dropped, moveDecided);
+  moveBits(TrackedPageKind.skipped, moveSkipped);
   const active = moveAll(activeJobsOf(summary, startOffset, Infinity));
   const end = backoffs.reduce((max, { offset }) => Math.max(max, offset + 1), 0);
   return {

@@ -85,8 +85,13 @@ class Queue {
       now,
     );
     const tracking = { secret: [1, 2, 3, 4], replayOffset: 0, recovery: 0, pages, time: now };
+    const { decidedOffset = 0, droppedFrom = 0 } = stored.tracked ?? {};
     return new TrackedSelector(stored, this.rules, now, backoffs, {
       ...tracking,
+      decidedOffset,
+      droppedFrom,
+      isLevel11: () => true,
+      onMalformed() {},
       wall: () => this.now,
     });
   }
@@ -238,6 +243,8 @@ test("tracked selector: a job with an ID and a key of its own takes about 100 by
   expect((128 * queue.state.rangeCount) / count).toBeWithin(90, 105);
   for (let at = 1; at < count; at += 1) queue.state.cancel(at);
   expect(queue.take()).toEqual([0]);
+  // Until then, each canceled job has a bit.
+  queue.state.trim(count);
   expect(128 * queue.state.rangeCount).toBeLessThan(5000);
   expect(queue.state.outcomes.list(JobState.canceled, 10, 3)).toEqual([10, 11, 12]);
 });

@@ -6,10 +6,11 @@
 import { elementAt, noBytes } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
-import { type IfExists, JobState } from "../../../../contracts/log/jobs.ts";
+import { type IfExists, JobState, TrackedPageKind } from "../../../../contracts/log/jobs.ts";
 import {
   AcknowledgeType,
   coveredEnd,
+  decidedEnd,
   type DeliveryState,
   RecordState,
 } from "../../../../contracts/log/share.ts";
@@ -41,6 +42,7 @@ import {
   Selector,
 } from "../selector.ts";
 import type { TrackedJobs } from "../tracked_jobs.ts";
+import { DroppedJobs } from "./dropped_jobs.ts";
 import { JobCache } from "./job_cache.ts";
 import {
   type IdDigest,
@@ -58,8 +60,9 @@ import { type LaneRules, rowBytes } from "./lanes.ts";
 import { Outcomes } from "./outcomes.ts";
 import { Pages } from "./pages.ts";
 import { type RateRules, RateWindow } from "./rate_window.ts";
+import { SkippedJobs } from "./skipped_jobs.ts";
 import { type ActiveJob, activeJobsOf, summarize } from "./stored_jobs.ts";
-import { WaitingOffsets } from "./waiting_offsets.ts";
+import { OffsetBits } from "./offset_bits.ts";
 import { countUsed } from "../../../../contracts/operations/offset_gaps.ts";
 
 /** A `concurrency` of 0 is no limit. */
@@ -71,6 +74,10 @@ export interface Tracking extends NonNullable<DeliveryState["tracked"]> {
   /** The cluster's time at the load, which is not ahead, and this node's clock. Unix ms. */
   readonly time: number;
   readonly wall: () => number;
+  /** Whether the cluster has feature level 11 now. */
+  readonly isLevel11: () => boolean;
+  /** Called for a new job with the name of a header whose value the queue ignores. */
+  readonly onMalformed: (offset: number, header: string) => void;
 }
 
 export interface LockedJob {
@@ -86,6 +93,7 @@ const scanSaveOffsets = 100_000;
 const rowsAheadMax = 256 * 1024;
 /** A listing by key passes at most this many other jobs without a read. */
 const searchMax = 20_000;
+const droppedStates = JobState.canceled | JobState.duplicate;
 
 export class TrackedSelector extends Selector implements TrackedJobs {
   readonly kind = "tracked";
@@ -97,6 +105,10 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   readonly #pages: Pages;
   readonly #places: JobPlaces;
   readonly #rate: RateWindow;
+  readonly #dropped: DroppedJobs;
+  readonly #skipped: SkippedJobs;
+  readonly #isLevel11: Tracking["isLevel11"];
+  readonly #onMalformed: Tracking["onMalformed"];
   /** The waiting jobs below this offset have rows. */
   #indexedTo: number;
   #rowsMax = rowsMin;
@@ -108,7 +120,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     rules: TrackedRules,
     now: number,
     backoffs: Backoffs,
-    { pages, time, wall, ...tracking }: Tracking,
+    { pages, time, wall, isLevel11, onMalformed, ...tracking }: Tracking,
   ) {
     super(stored, backoffs);
     const { startOffset } = stored;
@@ -119,8 +131,13 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     this.#tracking = tracking;
     this.#hash = new IdHash(tracking.secret);
     this.#pages = new Pages(pages);
-    const waiting = new WaitingOffsets(this.#pages, pages, startOffset, end);
-    this.outcomes = new Outcomes(this.#pages, pages, end, wall);
+    this.#isLevel11 = isLevel11;
+    this.#onMalformed = onMalformed;
+    const waiting = new OffsetBits(this.#pages, TrackedPageKind.waiting, pages, startOffset, end);
+    const decided = decidedEnd(stored);
+    this.outcomes = new Outcomes(this.#pages, pages, decided, wall);
+    this.#dropped = new DroppedJobs(this.#pages, pages, tracking.droppedFrom, decided);
+    this.#skipped = new SkippedJobs(this.#pages, pages, startOffset, this.#hash, this.#addRemoved);
     this.#rate = new RateWindow(this.#pages, pages, now, time);
     this.#rate.room(rules, now);
     const summary = stored.tracked ? stored.ordered : null;
@@ -138,6 +155,16 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       for (const job of activeJobsOf(summary, startOffset, now + rules.lockMs))
         if (job.offset < end) this.#place(job, rules, now);
     } else this.#inherit(stored, inherited, now);
+    this.#upgrade();
+    if (isLevel11()) this.#skipped.collect(pages, startOffset);
+  }
+
+  /** Until feature level 11, only the outcomes say which jobs were dropped. */
+  #upgrade(): void {
+    if (this.#dropped.isStarted || !this.#isLevel11()) return;
+    const offsets = this.outcomes.list(droppedStates, 0, Infinity);
+    this.#dropped.start(this.outcomes.completeFrom, offsets);
+    this.isDirty = true;
   }
 
   /** Takes over from another selector, whose runs may have the jobs in backoff as finished. */
@@ -164,7 +191,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   }
 
   get rangeCount(): number {
-    return Math.ceil(this.#places.bytes / 128);
+    return Math.ceil((this.#places.bytes + this.#dropped.bytes + this.#skipped.bytes) / 128);
   }
 
   get canSwitch(): boolean {
@@ -186,7 +213,8 @@ export class TrackedSelector extends Selector implements TrackedJobs {
 
   /** Where `scan` continues. A new leader indexes the waiting jobs before it scans further (rule 3). */
   get readOffset(): number {
-    return Math.min(this.scanOffset, this.#places.waiting.next(this.#indexedTo));
+    const unindexed = this.#places.waiting.next(this.#indexedTo);
+    return Math.min(this.scanOffset, unindexed, this.#skipped.firstOffset);
   }
 
   /** Whether the table has too little room for another read, and no memory to grow. */
@@ -223,7 +251,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       runs: [],
       deadCount: this.#deadCount,
       deletedCount: this.deletedCount,
-      tracked: this.#tracking,
+      tracked: { ...this.#tracking, droppedFrom: this.#dropped.from },
     };
   }
 
@@ -246,6 +274,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
 
   /** Applies changed limits, and queues the jobs that have become due. Call it before choosing jobs. */
   prepare(rules: TrackedRules, now: number): void {
+    this.#upgrade();
     this.#places.applyRules(rules);
     this.#places.queueDue(now);
   }
@@ -263,6 +292,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     const from = this.readOffset;
     const scanned = this.scanOffset;
     assert(page.from <= from, "a scan leaves no gap");
+    if (from === this.#skipped.firstOffset) return this.#skipped.read(page);
     let keptCount = 0;
     let expected = this.#places.waiting.next(from);
     for (; page.offset < page.to && this.#places.table.count < this.#rowsMax; page.next()) {
@@ -270,11 +300,13 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       expected = this.#deleteMissing(expected, Math.min(offset, scanned));
       if (offset < from || (offset < scanned && offset !== expected)) continue;
       if (offset < scanned) expected = this.#places.waiting.next(offset + 1);
-      const { id, ifExists, priority, attempts, backoffMs } = readJobHeaders(
+      const { id, ifExists, priority, attempts, backoffMs, malformed } = readJobHeaders(
         page.headers?.() ?? noBytes,
       );
       const { id: digest, idCheck } = this.#hash.digestOf(id);
       const job = { id: digest, idCheck, key: page.digest, priority, attempts, backoffMs };
+      if (malformed !== null && offset >= Math.max(scanned, this.#tracking.decidedOffset))
+        this.#onMalformed(offset, malformed);
       if (offset < scanned) this.#index(offset, job, rules);
       else if (this.#admit(offset, job, ifExists)) keptCount += 1;
       else continue;
@@ -303,15 +335,18 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   /** For a job that an earlier leader has scanned, and decided to keep. */
   #index(offset: number, job: JobOptions, rules: DeliveryRules): void {
     const attempt = this.#places.index(offset, job);
+    this.#hideOutcome(job);
     if (attempt === undefined) return;
     this.#backOff(offset, job, attempt, rules);
     this.isDirty = true;
   }
 
-  /** Returns false if the job is a duplicate. */
+  /** Returns false if the job is a duplicate, or was dropped before a reset. */
   #admit(offset: number, job: JobOptions, ifExists: IfExists | undefined): boolean {
     const { table } = this.#places;
-    const last = ifExists === undefined ? none : table.lastOf(job);
+    const isDecided = offset < this.#tracking.decidedOffset;
+    if (isDecided && this.#dropped.has(offset)) return false;
+    const last = isDecided || ifExists === undefined ? none : table.lastOf(job);
     if (last !== none && ifExists === "replace") this.#cancelAll(table.allOf(job));
     else if (last !== none && table.offsetAt(last) >= this.#tracking.replayOffset) {
       const phase = table.phaseAt(last);
@@ -322,6 +357,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       }
     }
     this.#places.move(offset, { kind: "waiting", options: job });
+    this.#hideOutcome(job);
     return true;
   }
 
@@ -338,7 +374,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     const keyBytes = new Map<number, number>();
     // Compaction has removed the job, or it was aborted and the group has stopped reading those.
     if (page.offset > page.from && this.#isQueued(table.find(page.from)))
-      this.#delete(page.from, true);
+      this.#remove(page.from, 0);
     for (
       let room = Math.max(1, cache.bytesMax / 4);
       page.offset < page.to && room > 0;
@@ -361,15 +397,41 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   }
 
   trim(logStart: number): void {
+    if (this.#dropped.trim(logStart)) this.isDirty = true;
+    this.#skipped.forgetBelow(logStart);
+    this.#places.finishBackoffsBelow(logStart, ({ offset, count }) => this.#remove(offset, count));
     for (let at = this.#places.waiting.next(0); at < logStart; at = this.#places.waiting.next(at))
-      this.#delete(at, true);
-    this.#places.finishBackoffsBelow(logStart, (offset) => this.#delete(offset, true));
+      this.#remove(at, 0);
     for (const { offset, attempt } of this.isolatedCount > 0 ? this.#places.active.values() : [])
-      if (offset < logStart && attempt.kind === "available") this.#delete(offset, true);
+      if (offset < logStart && attempt.kind === "available") this.#remove(offset, attempt.count);
     if (this.scanOffset >= logStart) return;
     this.deletedCount += countUsed(this.gaps(), this.scanOffset, logStart);
     this.scanOffset = logStart;
     this.isDirty = true;
+  }
+
+  /** Finishes a job whose record the log has deleted. The ID of a job without a row is not known. */
+  #remove(offset: number, attemptCount: number): void {
+    const { table } = this.#places;
+    const row = table.find(offset);
+    if (row !== none) this.#addRemoved(offset, table.optionsAt(row), attemptCount);
+    this.#delete(offset, true);
+  }
+
+  readonly #addRemoved = (offset: number, id: IdDigest, attemptCount: number): void => {
+    this.#addOutcome(offset, id, JobState.removed, attemptCount);
+    this.isDirty = true;
+  };
+
+  /**
+   * Only the log has the ID of a waiting job, and may delete it while no leader has the queue loaded. So the
+   * ID's earlier outcome is replaced now, with one that lookups find only if the job gets no other (rule 10).
+   */
+  #hideOutcome(job: IdDigest): void {
+    if (job.id === none) return;
+    const state = this.outcomes.stateOf(job);
+    if (state !== JobState.unknown && state !== JobState.removed)
+      this.outcomes.add(none, job, JobState.removed, 0);
   }
 
   #delete(offset: number, isCounted: boolean): void {
@@ -595,6 +657,14 @@ export class TrackedSelector extends Selector implements TrackedJobs {
 
   #addOutcome(...outcome: Parameters<Outcomes["add"]>): void {
     this.outcomes.add(...outcome);
+    const [offset, job, state] = outcome;
+    const keptFrom = this.scanOffset < this.#tracking.decidedOffset ? this.scanOffset : Infinity;
+    if (offset !== none && state & droppedStates)
+      this.#dropped.add(offset, this.isMemoryShort, keptFrom);
+    const { table } = this.#places;
+    const last = table.lastOf(job);
+    if (last !== none && table.offsetAt(last) > offset && table.phaseAt(last) === Phase.waiting)
+      this.#hideOutcome(job);
   }
 
   cancel(offset: number): boolean {

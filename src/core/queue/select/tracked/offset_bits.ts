@@ -1,9 +1,9 @@
-// The offsets of the jobs that a tracked queue has scanned and not started: one bit for each, in pages that
-// exist only where a job waits. A stored page has the offset of its first bit, and then its bits.
+// A stored set of offsets, such as those of a tracked queue's waiting jobs: one bit for each, in pages that
+// exist only where a bit is set. A stored page has the offset of its first bit, and then its bits.
 
 import { countLeading, elementAt, u8At, viewOf } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
-import { TrackedPageKind, trackedKindOf } from "../../../../contracts/log/jobs.ts";
+import { trackedKindOf } from "../../../../contracts/log/jobs.ts";
 import type { StoredPage } from "../../store/backoff_page.ts";
 import { newPage, pageHeaderBytes, type Pages, pagesOfKind } from "./pages.ts";
 
@@ -20,8 +20,8 @@ const bitsAt = pageHeaderBytes + 8;
 const pageBytes = pageOffsets / 8 + 256;
 
 /** Ascending. A page of another kind has none. */
-export function waitingIn(bytes: Uint8Array): number[] {
-  if (trackedKindOf(bytes) !== TrackedPageKind.waiting) return [];
+export function offsetsIn(bytes: Uint8Array, kind: number): number[] {
+  if (trackedKindOf(bytes) !== kind) return [];
   const base = viewOf(bytes).getFloat64(pageHeaderBytes);
   const offsets = [];
   for (let i = 0; i < 8 * (bytes.length - bitsAt); i += 1)
@@ -29,25 +29,27 @@ export function waitingIn(bytes: Uint8Array): number[] {
   return offsets;
 }
 
-export class WaitingOffsets {
+export class OffsetBits {
   count = 0;
   readonly #store: Pages;
+  readonly #kind: number;
   /** Ascending, and none is empty. */
   readonly #pages: Page[] = [];
   /** Where the last search has ended. Most searches are for the same page. */
   #lastIndex = 0;
 
   /** Keeps the offsets in [from, to). A reset or a lost log can leave others behind. */
-  constructor(store: Pages, stored: readonly StoredPage[], from: number, to: number) {
+  constructor(store: Pages, kind: number, stored: readonly StoredPage[], from: number, to: number) {
     this.#store = store;
-    for (const { id, bytes } of pagesOfKind(stored, TrackedPageKind.waiting)) {
-      const all = waitingIn(bytes);
+    this.#kind = kind;
+    for (const { id, bytes } of pagesOfKind(stored, kind)) {
+      const all = offsetsIn(bytes, kind);
       const kept = all.filter((offset) => from <= offset && offset < to);
       if (kept.length === 0) {
         store.remove(id);
         continue;
       }
-      const page = this.#addPage(id, elementAt(kept, 0));
+      const page = this.#addPage(id, elementAt(kept, 0), this.#pages.length);
       for (const offset of kept) this.#flip(page, offset, 1);
       if (kept.length < all.length) store.onChange(id, page.encode);
     }
@@ -76,23 +78,34 @@ export class WaitingOffsets {
     return (u8At(page.bits, (offset - page.base) >> 3) & (1 << ((offset - page.base) & 7))) !== 0;
   }
 
-  /** The offset must not be in an earlier page than any other. */
   add(offset: number): void {
-    let page = this.#pages.at(-1);
-    if (page === undefined || offset >= page.base + pageOffsets)
-      page = this.#addPage(this.#store.takeId(), offset);
-    assert(offset >= page.base && !this.has(offset), "a job is scanned once");
+    const index = this.#indexOf(offset);
+    let page = this.#pages[index];
+    if (page === undefined || offset < page.base)
+      page = this.#addPage(this.#store.takeId(), offset, index);
+    assert(!this.has(offset), "an offset is added once");
     this.#flip(page, offset, 1);
     this.#store.onChange(page.id, page.encode);
   }
 
   delete(offset: number): void {
-    assert(this.has(offset), "the job is waiting");
+    assert(this.has(offset), "the offset is in the set");
     const index = this.#indexOf(offset);
     const page = elementAt(this.#pages, index);
     this.#flip(page, offset, -1);
     if (page.count > 0) return this.#store.onChange(page.id, page.encode);
     this.#pages.splice(index, 1);
+    this.#store.remove(page.id);
+  }
+
+  /** The offset after the first page, or Infinity. */
+  get firstPageEnd(): number {
+    return (this.#pages[0]?.base ?? Infinity) + pageOffsets;
+  }
+
+  deleteFirstPage(): void {
+    const page = elementAt(this.#pages.splice(0, 1), 0);
+    this.count -= page.count;
     this.#store.remove(page.id);
   }
 
@@ -103,19 +116,19 @@ export class WaitingOffsets {
     this.count += change;
   }
 
-  #addPage(id: number, offset: number): Page {
+  #addPage(id: number, offset: number, index: number): Page {
     const base = offset - (offset % pageOffsets);
     const bits = new Uint8Array(pageOffsets / 8);
     const encode = (): Uint8Array => {
       const first = bits.findIndex((byte) => byte !== 0);
       const used = bits.subarray(first, bits.findLastIndex((byte) => byte !== 0) + 1);
-      const bytes = newPage(TrackedPageKind.waiting, bitsAt + used.length);
+      const bytes = newPage(this.#kind, bitsAt + used.length);
       viewOf(bytes).setFloat64(pageHeaderBytes, base + 8 * first);
       bytes.set(used, bitsAt);
       return bytes;
     };
     const page = { id, base, bits, count: 0, encode };
-    this.#pages.push(page);
+    this.#pages.splice(index, 0, page);
     return page;
   }
 
