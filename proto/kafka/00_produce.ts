@@ -57,6 +57,7 @@ export const Produce = api("Produce", {
         leaderEpoch: int32,
         position: int64,
         keyDigest: int64,
+        generation: int32.tag(0).default(-1),
       }),
     })
       .since(9)

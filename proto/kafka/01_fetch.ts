@@ -179,10 +179,11 @@ export const Fetch = api("Fetch", {
       .since(12)
       .tag(extensionTag + 2)
       .ignorable(),
-    /** With `key`, for one topic: what has happened to its keys. Null unless it is compacted or has grown. */
+    /** With `key`, for one topic: what has happened to its keys. Null if nothing has. */
     keyHistory: struct({
       isCompacted: bool,
-      wasCreatedKeyed: bool,
+      /** The value of pyralog.key.boundaries. */
+      boundaries: string,
       growths: array({ fromCount: int32, wall: int64 }),
     })
       .since(12)

@@ -255,8 +255,6 @@ const TopicRecord = record("TopicRecord", {
   singleReplica: int8.tag(3),
   /** In snapshots and restores: the topic is keyed, but was not always. */
   wasKeyedLater: bool.tag(4),
-  /** In snapshots and restores: `Topic.wasCreatedKeyed`. Needs feature level 11. */
-  wasCreatedKeyed: bool.tag(12),
   /** In snapshots and restores: `Topic.recovery`. */
   recovery: recovery.nullable().tag(9).default(null),
   /** In snapshots: `Topic.truncations`. Needs feature level 11. */

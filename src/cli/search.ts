@@ -172,7 +172,7 @@ class KeyOrder {
     for (const partition of this.#rest.keys()) this.#waiting.getOrInsert(partition, []);
     const { records: matches, isUnordered } = mergeKeyRecords(
       this.#waiting,
-      this.#path ?? { home: -1, moves: null },
+      this.#path ?? { home: -1, moves: null, boundaries: null },
       (partition) => this.#rest.has(partition),
     );
     for (const [partition, { length }] of Map.groupBy(matches, (each) => each.partition))

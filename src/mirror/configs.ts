@@ -5,6 +5,7 @@ import type { ConfigEntry } from "../admin/admin.ts";
 import { ignoredReason } from "../contracts/operations/ineffective_configs.ts";
 import { delayBytesMaxConfig } from "../contracts/log/delays.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
+import { keyBoundariesConfig } from "../contracts/operations/key_boundaries.ts";
 import {
   keyCompactedConfig,
   keyIndexConfig,
@@ -25,6 +26,7 @@ export const queueConfigs: ReadonlySet<string> = new Set([
 /** Pyralog's own configs that describe a topic's data, and not its cluster. */
 const copiedConfigs: ReadonlySet<string> = new Set([
   delayBytesMaxConfig,
+  keyBoundariesConfig,
   keyCompactedConfig,
   keyIndexConfig,
   keyPartitionerConfig,

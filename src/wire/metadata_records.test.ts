@@ -85,7 +85,6 @@ const samples: readonly MetadataRecord[] = [
     singleReplica: 0,
     growths: [{ fromCount: 2, wall: 5 }],
     wasKeyedLater: true,
-    wasCreatedKeyed: true,
     topicId: id,
     name: "t",
     partitions: 3,

@@ -10,7 +10,9 @@ import { forEachRecord, Page } from "../../record_codec/record_codec.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 
 export function pathOf(topic: Topic, key: Uint8Array): KeyPath {
-  return keyPathOf(topic, topic.slots.length, (count) => partitionOfKey(key, count));
+  const { isKeyed, growths } = topic;
+  const history = { isKeyed, growths, boundaries: topic.configs.keyBoundaries };
+  return keyPathOf(history, topic.slots.length, (count) => partitionOfKey(key, count));
 }
 
 /**

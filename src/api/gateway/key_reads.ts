@@ -2,6 +2,7 @@
 // whether its history is complete and in order, and its version (ADR 280).
 
 import { parseStartPosition } from "../../admin/admin.ts";
+import { readGenerationOf } from "../../contracts/operations/key_boundaries.ts";
 import { needsOldest, needsSuperseded } from "../../contracts/operations/key_history.ts";
 import {
   formatVersion,
@@ -34,6 +35,7 @@ interface Started {
   readonly origin: Positions;
   /** The partitions whose compaction matters. */
   readonly compactable: readonly number[];
+  readonly generation: number;
 }
 
 type Found = { readonly partition: number; readonly offset: number }[];
@@ -66,6 +68,7 @@ export class KeyRead {
 
   /** Like `positionsFrom`, but `last:10` means the last ten records of the key. */
   async start(topic: Topic, from: string): Promise<Positions> {
+    const generation = readGenerationOf(topic.isKeyed, topic.configs.keyBoundaries);
     const last = lastCountOf(from);
     const first = last === null ? from : "earliest";
     const starts = await positionsFrom(this.#session, topic, this.#selection, first);
@@ -78,6 +81,7 @@ export class KeyRead {
       topic,
       origin: new Map(needed.map(([partition]) => [partition, 0])),
       compactable: needsSuperseded(wanted) ? [...starts.keys()] : [],
+      generation,
     };
     this.#hasSeenTrim = first === "earliest" && needed.some(([, start]) => start > 0);
     return positions;
@@ -111,7 +115,7 @@ export class KeyRead {
    */
   versionAt(positions: ReadonlyMap<number, number>): string | undefined {
     if (this.#started === null) return undefined;
-    const { topic } = this.#started;
+    const { topic, generation } = this.#started;
     const { key } = this.#selection;
     const partition = partitionOfKey(key, topic.slots.length);
     const version = formatVersion({
@@ -120,6 +124,7 @@ export class KeyRead {
       keyDigest: digestOfKey(key),
       leaderEpoch: this.#session.gateway.leaderEpochOf(topic, partition),
       position: positions.get(partition) ?? 0,
+      generation,
     });
     const { acceptPartial, acceptUnordered } = this.#accepted;
     if (this.isPartial && !acceptPartial) return version + partialVersionSuffix;

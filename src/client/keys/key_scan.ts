@@ -6,6 +6,7 @@ import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type TopicId, topicId as asTopicId } from "../../base/ids.ts";
+import { parseKeyBoundaries, readGenerationOf } from "../../contracts/operations/key_boundaries.ts";
 import {
   keyPathOf,
   mergeKeyRecords,
@@ -36,6 +37,8 @@ export interface ScannedKey {
   readonly topicId: TopicId;
   /** Of the last batch that was read from that partition, or -1. */
   readonly leaderEpoch: number;
+  /** For the version. */
+  readonly generation: number;
   /** Whether the topic may have lost one of the wanted records. */
   readonly isPartial: boolean;
   readonly isUnordered: boolean;
@@ -122,8 +125,10 @@ export async function scanKey(
         if (other !== partition) others.push(await scan(other));
     }
     const { leaderEpoch, isKeyed, keyHistory } = own;
-    const { growths = [], wasCreatedKeyed = false } = keyHistory ?? {};
-    const path = keyPathOf({ isKeyed, wasCreatedKeyed, growths }, partitions.length, (count) =>
+    const growths = keyHistory?.growths ?? [];
+    const boundaries = parseKeyBoundaries(keyHistory?.boundaries ?? "");
+    const generation = readGenerationOf(isKeyed, boundaries);
+    const path = keyPathOf({ isKeyed, growths, boundaries }, partitions.length, (count) =>
       partitionOfKey(key, count),
     );
     const all = [...others, own];
@@ -137,7 +142,17 @@ export async function scanKey(
         (each.keyHistory?.isCompacted === true && needsSuperseded(last)),
     );
     const next = own.source.position;
-    return { records, partition, next, topicId, leaderEpoch, isPartial, isUnordered, isKeyed };
+    return {
+      records,
+      partition,
+      next,
+      topicId,
+      leaderEpoch,
+      generation,
+      isPartial,
+      isUnordered,
+      isKeyed,
+    };
   } catch (error) {
     if (error instanceof TopicReplaced) return scanKey(network, name, key, options);
     throw error;

@@ -245,6 +245,7 @@ export class Scan {
     if (!this.#keyPath?.moves) return merge(matches, sign);
     const stamped = merge(matches, 1).map((record) => ({
       record,
+      offset: record.offset,
       timestamp: Date.parse(record.timestamp ?? "") || 0,
     }));
     const lists = Map.groupBy(stamped, ({ record }) => record.partition);

@@ -1,10 +1,11 @@
 import { expect, test } from "bun:test";
+import { noKeyBoundaries, parseKeyBoundaries } from "./key_boundaries.ts";
 import { keyPathOf, mergeKeyRecords, needsOldest } from "./key_history.ts";
 
 /** The topic has had these partition counts, and has grown at the times 100, 200 and so on. */
 function pathOf(hash: number, counts: readonly number[], topic = {}) {
   const growths = counts.slice(0, -1).map((fromCount, i) => ({ fromCount, wall: 100 * (i + 1) }));
-  const grown = { isKeyed: true, wasCreatedKeyed: false, growths, ...topic };
+  const grown = { isKeyed: true, boundaries: noKeyBoundaries, growths, ...topic };
   return keyPathOf(grown, counts.at(-1) ?? 1, (count) => hash % count);
 }
 
@@ -15,7 +16,8 @@ function merge(
   more: number[] = [],
 ) {
   const lists = Object.entries(stamps).map(
-    ([partition, list]) => [Number(partition), list.map((timestamp) => ({ timestamp }))] as const,
+    ([partition, list]) =>
+      [Number(partition), list.map((timestamp, offset) => ({ timestamp, offset }))] as const,
   );
   const { records, isUnordered } = mergeKeyRecords(new Map(lists), path, (p) => more.includes(p));
   return records.map(({ timestamp }) => timestamp).join() + (isUnordered ? "?" : "");
@@ -28,10 +30,27 @@ test("key history: a key's former partition comes first, whatever the later time
   expect(merge(pathOf(5, [2, 3, 6]), { 5: [1], 2: [2], 1: [3] }, [])).toBe("3,2,1");
 });
 
-test("key history: a partition that existed before the move needs a ledger to outweigh timestamps", () => {
+test("key history: a partition that existed before the move does not outweigh timestamps", () => {
   expect(merge(pathOf(3, [2, 3]), { 0: [150], 1: [90] })).toBe("90,150");
   expect(merge(pathOf(3, [2, 3]), { 0: [5], 1: [90] })).toBe("5,90?");
-  expect(merge(pathOf(3, [2, 3], { wasCreatedKeyed: true }), { 0: [5], 1: [90] })).toBe("90,5");
+});
+
+/** The key has moved from partition 1 to 0. */
+const bounded = (text: string) => pathOf(3, [2, 3], { boundaries: parseKeyBoundaries(text) });
+
+test("key history: boundaries order partitions, unless two have the key in one period", () => {
+  expect(merge(bounded("2;0,1;0,1,0"), { 0: [5], 1: [900] })).toBe("900,5");
+  expect(merge(bounded("1;0,0,1"), { 0: [5], 2: [90] })).toBe("90,5");
+  expect(merge(bounded("2;0,1;1,2,0"), { 0: [150], 1: [10, 20] })).toBe("10,20,150?");
+  expect(merge(bounded("2;1,0;1,1,0"), { 0: [5], 1: [90] })).toBe("5,90?");
+  expect(merge(bounded("1"), { 0: [150], 1: [90] })).toBe("90,150?");
+});
+
+test("key history: the last record is partial if a newer one may have been misplaced and lost", () => {
+  const at = (offset: number) => [{ partition: 0, offset }];
+  expect(needsOldest(2, bounded("1;5,0,1"), 1, at(4))).toBe(true);
+  expect(needsOldest(2, bounded("1;5,0,1"), 1, at(5))).toBe(false);
+  expect(needsOldest(1, bounded("2;5,7;5,7,0"), 1, at(4))).toBe(false);
 });
 
 test("key history: the order is unknown after a late write, a misplaced key or a return", () => {
@@ -54,7 +73,8 @@ test("key history: no record is returned while an unread one could precede it", 
 });
 
 test("key history: the last records are partial if another partition may have lost a newer one", () => {
-  const found = (...partitions: number[]) => partitions.map((partition) => ({ partition }));
+  const found = (...partitions: number[]) =>
+    partitions.map((partition) => ({ partition, offset: 0 }));
   expect(needsOldest(4, toNewPartition, 2, found(4))).toBe(true);
   expect(needsOldest(4, toNewPartition, 1, found(4))).toBe(false);
   expect(needsOldest(1, toNewPartition, 1, found(4))).toBe(false);

@@ -1,7 +1,8 @@
 // Puts the records that several partitions have of one key in order, and says when a history may be
-// incomplete (ADR 280, ADR 379). The client, the API, the CLI and the console share these rules.
+// incomplete (ADR 280, ADR 425). The client, the API, the CLI and the console share these rules.
 
 import { elementAt } from "../../base/arrays.ts";
+import { type Ends, hasUncheckedRecords, type KeyBoundaries, periodOf } from "./key_boundaries.ts";
 
 /** Added partitions have given a key another partition. */
 export interface KeyMove {
@@ -18,31 +19,37 @@ export interface KeyPath {
   readonly home: number;
   /** Oldest first. Null if the topic is not keyed, so that any producer may use any partition. */
   readonly moves: readonly KeyMove[] | null;
+  /** Those of a keyed topic. Null if it has recorded none, so that only `moves` can order the key. */
+  readonly boundaries: readonly Ends[] | null;
 }
 
 export interface GrownTopic {
   readonly isKeyed: boolean;
-  /** The topic was keyed from its creation until a user changed that. */
-  readonly wasCreatedKeyed: boolean;
+  readonly boundaries: KeyBoundaries;
   readonly growths: readonly { readonly fromCount: number; readonly wall: number }[];
 }
 
 /** `homeAmong` returns the key's partition in a topic with that many partitions. */
 export function keyPathOf(
-  { isKeyed, wasCreatedKeyed, growths }: GrownTopic,
+  { isKeyed, growths, boundaries }: GrownTopic,
   partitionCount: number,
   homeAmong: (count: number) => number,
 ): KeyPath {
   const home = homeAmong(partitionCount);
-  if (!isKeyed) return { home, moves: null };
+  if (!isKeyed) return { home, moves: null, boundaries: null };
   const moves = growths.map(({ fromCount, wall }, index) => {
     const to = homeAmong(growths[index + 1]?.fromCount ?? partitionCount);
-    return { from: homeAmong(fromCount), to, wall, isCertain: wasCreatedKeyed || to >= fromCount };
+    return { from: homeAmong(fromCount), to, wall, isCertain: to >= fromCount };
   });
-  return { home, moves: moves.filter(({ from, to }) => from !== to) };
+  return {
+    home,
+    moves: moves.filter(({ from, to }) => from !== to),
+    boundaries: boundaries.generation > 0 ? boundaries.ends : null,
+  };
 }
 
 interface Stamped {
+  readonly offset: number;
   readonly timestamp: number;
 }
 
@@ -59,17 +66,17 @@ export interface MergedKey<Each> {
  */
 export function mergeKeyRecords<Each extends Stamped>(
   lists: ReadonlyMap<number, readonly Each[]>,
-  { home, moves }: KeyPath,
+  { home, moves, boundaries }: KeyPath,
   hasMore: (partition: number) => boolean = () => false,
 ): MergedKey<Each> {
   const filled = new Map([...lists].filter(([, list]) => list.length > 0));
   if (lists.keys().some((partition) => !filled.has(partition) && hasMore(partition)))
     return { records: [], isUnordered: false };
-  const order = moves !== null && filled.size > 1 ? orderByMoves(filled, moves) : null;
-  if (order === null) {
-    const isUnordered = moves !== null && filled.size > 1;
-    return { records: mergeByTime(filled, home, hasMore), isUnordered };
-  }
+  if (moves === null || filled.size <= 1)
+    return { records: mergeByTime(filled, home, hasMore), isUnordered: false };
+  const order =
+    boundaries === null ? orderByMoves(filled, moves) : orderByPeriods(filled, boundaries, home);
+  if (order === null) return { records: mergeByTime(filled, home, hasMore), isUnordered: true };
   const unfinished = order.findIndex(hasMore);
   const readable = unfinished < 0 ? order : order.slice(0, unfinished + 1);
   return { records: readable.flatMap((each) => filled.get(each) ?? []), isUnordered: false };
@@ -77,6 +84,27 @@ export function mergeKeyRecords<Each extends Stamped>(
 
 /**
  * Returns the partitions in the order in which the key was written to them, or null if that is unknown.
+ * `home` must come last, because after a loss its new records can get the offsets of an earlier period.
+ */
+function orderByPeriods(
+  filled: ReadonlyMap<number, readonly Stamped[]>,
+  boundaries: readonly Ends[],
+  home: number,
+): number[] | null {
+  const stays = Array.from(filled, ([partition, list]) => ({
+    partition,
+    first: periodOf(boundaries, partition, elementAt(list, 0).offset),
+    last: periodOf(boundaries, partition, elementAt(list, list.length - 1).offset),
+  })).sort((a, b) => a.first - b.first);
+  const isKnown = stays.slice(1).every((later, index) => {
+    const earlier = elementAt(stays, index);
+    return earlier.last < later.first && earlier.partition !== home;
+  });
+  return isKnown ? stays.map(({ partition }) => partition) : null;
+}
+
+/**
+ * Like `orderByPeriods`, for a topic that became keyed without recording its boundaries.
  *
  * No record says when it was stored, so the moves decide, and the timestamps can only raise a doubt. Let a
  * key move from partition 1 to 4 at noon, and let partition 4 have the older timestamp:
@@ -141,12 +169,18 @@ function mergeByTime<Each extends Stamped>(
  */
 export function needsOldest(
   partition: number,
-  { home, moves }: KeyPath,
+  { home, moves, boundaries }: KeyPath,
   last: number,
-  found: readonly { readonly partition: number }[],
+  found: readonly { readonly partition: number; readonly offset: number }[],
 ): boolean {
+  const [oldest] = found;
   if (found.length < last) return true;
-  if (partition === found[0]?.partition) return false;
+  if (oldest === undefined) return false;
+  if (partition === oldest.partition) return false;
+  // A producer may have misplaced a newer record there.
+  const ends = boundaries ?? [];
+  if (hasUncheckedRecords(ends, partition, periodOf(ends, oldest.partition, oldest.offset)))
+    return true;
   // The records of the key's former partitions are older than those of its present one.
   const hasReturned = moves?.some(({ from }) => from === home) === true;
   return hasReturned || found.some((each) => each.partition !== home);

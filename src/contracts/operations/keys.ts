@@ -27,14 +27,19 @@ export interface KeyVersion {
   readonly leaderEpoch: number;
   readonly position: number;
   readonly keyDigest: number;
+  /** For a read: that of the topic's key boundaries, if it matters (ADR 425). Otherwise -1. */
+  readonly generation: number;
 }
 
 /** What a leader adds to the offset of a stored batch, so that the writer has a version. */
 export type KeyedLog = Pick<KeyVersion, "topicId" | "leaderEpoch">;
 
-export function formatVersion(version: KeyVersion): string {
-  const { topicId, partition, leaderEpoch, position, keyDigest } = version;
-  return `${partition}.${position}.${Math.max(0, leaderEpoch)}.${keyDigest.toString(36)}.${topicId}`;
+export function formatVersion(
+  version: Omit<KeyVersion, "generation"> & { readonly generation?: number },
+): string {
+  const { topicId, partition, leaderEpoch, position, keyDigest, generation = -1 } = version;
+  const text = `${partition}.${position}.${Math.max(0, leaderEpoch)}.${keyDigest.toString(36)}.${topicId}`;
+  return generation < 0 ? text : `${text}.${generation}`;
 }
 
 /** Ends the version of a read that lacks deleted records, unless its caller has accepted that. */
@@ -42,7 +47,8 @@ export const partialVersionSuffix = ".partial";
 /** Ends the version of a read whose order is unknown, unless its caller has accepted that. */
 export const unorderedVersionSuffix = ".unordered";
 
-const versionPattern = /^(\d{1,9})\.(\d{1,16})\.(\d{1,9})\.([\da-z]{1,11})\.([\w-]{21}[AQgw])$/;
+const versionPattern =
+  /^(\d{1,9})\.(\d{1,16})\.(\d{1,9})\.([\da-z]{1,11})\.([\w-]{21}[AQgw])(?:\.(\d{1,9}))?$/;
 
 /** Returns why `text` cannot be the version of the key with this digest, or else the version. */
 export function parseVersion(text: string, expectedDigest: number): KeyVersion | string {
@@ -50,7 +56,7 @@ export function parseVersion(text: string, expectedDigest: number): KeyVersion |
     return "the version is from a partial read, because the topic has deleted or compacted older records; to decide without them, read the key with acceptPartial";
   if (text.endsWith(unorderedVersionSuffix))
     return "the version is from a read of records whose order is unknown, because they are in several partitions; if their order does not matter, read the key with acceptUnordered";
-  const [, partition, position, leaderEpoch, digest = "", topicId] =
+  const [, partition, position, leaderEpoch, digest = "", topicId, generation = -1] =
     versionPattern.exec(text) ?? [];
   if (topicId === undefined || !Number.isSafeInteger(Number(position)))
     return "the version is malformed; pass one that a read or write of this key has returned";
@@ -62,6 +68,7 @@ export function parseVersion(text: string, expectedDigest: number): KeyVersion |
     leaderEpoch: Number(leaderEpoch),
     position: Number(position),
     keyDigest: expectedDigest,
+    generation: Number(generation),
   };
 }
 

@@ -12,7 +12,6 @@
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { run } from "../../base/steps.ts";
-import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
 import { type Action, clusterResource } from "../../contracts/access/acls.ts";
 import {
   type AccessCommand,
@@ -43,11 +42,11 @@ import {
   requestedPartitions,
   requesterOf,
   splitCommand,
-  type Topic,
   validateAddedPartitions,
   validateResourceSizes,
 } from "../metadata/metadata.ts";
 import type { Environment, Partitions } from "../partition/partition.ts";
+import { prepareKeying, switchedTopicOf } from "./keying.ts";
 import type { Access } from "./access/access.ts";
 
 const tooManyPending: CommandResult = {
@@ -218,27 +217,25 @@ export class ClientProposals {
     });
   }
 
-  /** Both a topic's and a queue's declaration pass here. Only the leaders can tell how keys are placed. */
+  /** Both a topic's and a queue's declaration pass here. */
   #checkAndSubmit(call: Call, command: BulkCommand, done: OnOutcome): void {
-    const { access, image, partitions } = this.#env;
-    const topics = newlyKeyedTopics(image, command);
-    if (topics.length === 0) return this.#submitInParts(call, command, done);
+    const { access, image } = this.#env;
+    if (
+      command.kind !== "alter-configs" ||
+      command.changes.every((change) => switchedTopicOf(image, change) === undefined)
+    )
+      return this.#submitInParts(call, command, done);
     const isLoggedIn = access.watchLogin(call);
     const finish: OnOutcome = (outcome) => {
       if (this.#submitted.delete(finish)) done(outcome);
     };
     this.#submitted.add(finish);
-    const checkNext = (): void => {
-      const topic = topics.pop();
-      if (topic !== undefined)
-        return run(partitions.keyPlacement.check(topic), (result) =>
-          result === null ? checkNext() : finish({ kind: "rejected", result }),
-        );
+    run(prepareKeying(this.#env, command), (prepared) => {
+      if ("code" in prepared) return finish({ kind: "rejected", result: prepared });
       const result = isLoggedIn() ? this.#authorize(call, command) : loggedOut;
       if (result !== null) finish({ kind: "rejected", result });
-      else if (this.#submitted.delete(finish)) this.#submitInParts(call, command, done);
-    };
-    checkNext();
+      else if (this.#submitted.delete(finish)) this.#submitInParts(call, prepared, done);
+    });
   }
 
   #submitInParts(call: Call, command: BulkCommand, done: OnOutcome): void {
@@ -296,21 +293,6 @@ export class ClientProposals {
     this.#submitted.add(finish);
     this.#env.propose(command, finish);
   }
-}
-
-/** A mirror's records are those of its source, which has decided. */
-function newlyKeyedTopics(image: ClusterImage, command: BulkCommand): Topic[] {
-  if (command.kind !== "alter-configs") return [];
-  return command.changes.flatMap(({ resource, name, operations }) => {
-    const topic = resource === "topic" ? image.topicByName(name) : undefined;
-    const isSet = operations.some(
-      (each) =>
-        each.name === keyPartitionerConfig &&
-        each.operation === "set" &&
-        each.value?.trim() === "murmur2",
-    );
-    return isSet && topic?.isKeyed === false && !topic.isMirrored ? [topic] : [];
-  });
 }
 
 /** The number of partitions that the command creates or deletes in each of its topics. */

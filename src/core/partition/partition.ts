@@ -56,6 +56,7 @@ import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { KeyIndexes } from "./keys/key_indexes.ts";
 import { KeyPlacement } from "./keys/key_placement.ts";
+import { PartitionEnds } from "./keys/partition_ends.ts";
 import { KeyVersions } from "./keys/key_versions.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { type AppendContext, PendingAppend } from "./pending_append.ts";
@@ -156,6 +157,7 @@ export class Partitions {
   readonly keyPlacement: KeyPlacement;
   readonly markers: MarkerSearch;
   readonly erasures: Erasures;
+  readonly partitionEnds: PartitionEnds;
   /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
   hasServed = false;
   readonly #env: Environment;
@@ -227,6 +229,7 @@ export class Partitions {
     this.scans = features.register(new RecordScans(env, this));
     this.keyIndexes = features.register(new KeyIndexes(env, this));
     this.keyPlacement = features.register(new KeyPlacement(env, this));
+    this.partitionEnds = features.register(new PartitionEnds(env, this));
     features.register(new KeyVersions(env, this));
     this.markers = features.register(new MarkerSearch(env, this));
     this.erasures = features.register(new Erasures(env, this));

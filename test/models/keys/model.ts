@@ -17,6 +17,7 @@ export interface Entry {
   readonly value: number;
   readonly partition: number;
   readonly stamp: Stamp;
+  readonly period: number;
   /** Its producer chose another partition than murmur2 does, while the topic was not keyed. */
   readonly isMisplaced: boolean;
   /** Compaction removes a superseded record at a time of its choice. */
@@ -35,8 +36,8 @@ export interface Topic {
   hasDeleted: boolean;
   hasCompacted: boolean;
   growthCount: number;
-  /** The topic was keyed when this cluster created it. */
-  wasCreatedKeyed: boolean;
+  /** How often the topic has become keyed, or has stopped being keyed. */
+  period: number;
 }
 
 /** What a reader of a key has kept for a conditional write. */
@@ -84,7 +85,7 @@ export function create(state: State, partitions: number, isKeyed: boolean, hasRe
     hasDeleted: false,
     hasCompacted: false,
     growthCount: 0,
-    wasCreatedKeyed: isKeyed,
+    period: 0,
   };
   state.topic = topic;
   return topic;
@@ -101,10 +102,17 @@ export function deleteTopic(state: State): void {
  * A topic that becomes keyed keeps its records forever, unless it has its own retention. A queue's topic
  * does so only if it is declared as a ledger. It may refuse to become keyed if a producer has misplaced a key.
  */
-export function makeKeyed(topic: Topic, by: "declaration" | "config", actual: unknown): Outcome {
+export function makeKeyed(
+  state: State,
+  topic: Topic,
+  by: "declaration" | "config",
+  actual: unknown,
+): Outcome {
   if (topic.isKeyed) return "done";
   if (actual === "rejected" && entriesOf(topic).some((each) => each.isMisplaced)) return actual;
   topic.isKeyed = true;
+  topic.period += 1;
+  doubtVersions(state);
   const isLedger = by === "declaration" || !topic.isQueue;
   if (topic.retention === "default" && isLedger) topic.retention = "unlimited";
   return "done";
@@ -112,6 +120,7 @@ export function makeKeyed(topic: Topic, by: "declaration" | "config", actual: un
 
 /** The retention stays as it is. */
 export function makePlain(topic: Topic): void {
+  if (topic.isKeyed) topic.period += 1;
   topic.isKeyed = false;
 }
 
@@ -146,7 +155,14 @@ export function addPartition(state: State, topic: Topic): Outcome {
 export function write(topic: Topic, key: Key, value: number, stamp: Stamp, partition: number) {
   const isMisplaced = partition !== homeOf(topic, key);
   if (isMisplaced && topic.isKeyed) return "rejected";
-  topic.history[key].push({ value, partition, stamp, isMisplaced, fate: "kept" });
+  topic.history[key].push({
+    value,
+    partition,
+    stamp,
+    period: topic.period,
+    isMisplaced,
+    fate: "kept",
+  });
   markSuperseded(topic);
   return "done";
 }
@@ -227,8 +243,7 @@ function markSuperseded({ history, compacts }: Topic): void {
 // Operations that move the topic
 
 /** A mirror, a recovery and a restore keep every record and config. */
-export function move(state: State, topic: Topic, by: "mirror" | "recovery"): void {
-  if (by === "mirror") topic.wasCreatedKeyed = false;
+export function move(state: State): void {
   doubtVersions(state);
 }
 
@@ -265,14 +280,18 @@ function presentOf(topic: Topic, key: Key, shown: readonly number[]): Entry[] {
 }
 
 /**
- * A ledger that has grown once knows the order of a key's records, whatever their timestamps are, unless
- * one looks as if it was written to the old partition after the growth. Any other topic may not know the
- * order of records in several partitions.
+ * The order of a key's records is known, whatever their timestamps are, if the key changed its partition
+ * only when the topic became keyed or stopped being keyed, never returned, and ended in its own partition.
  */
 function mayBeUnordered(topic: Topic, key: Key): boolean {
-  const isSuspect = ({ isMisplaced, stamp }: Entry) => isMisplaced || stamp === "future";
-  const isSimple = topic.wasCreatedKeyed && topic.growthCount <= 1;
-  return !isInOnePartition(topic, key) && (!isSimple || topic.history[key].some(isSuspect));
+  const entries = topic.history[key].filter(({ fate }) => fate !== "deleted");
+  const left = new Set<number>();
+  return entries.some(({ partition, period }, index) => {
+    const previous = entries[index - 1];
+    if (previous === undefined || previous.partition === partition) return false;
+    left.add(previous.partition);
+    return previous.period === period || left.has(partition) || left.has(homeOf(topic, key));
+  });
 }
 
 /**

@@ -154,13 +154,13 @@ function create(
 const makeKeyed = onTopic(
   'client: declare({ orderBy: "key" })',
   ({ topic }) => outcomeOf(topic.declare({ orderBy: "key" })),
-  (_, topic, actual) => model.makeKeyed(topic, "declaration", actual),
+  (state, topic, actual) => model.makeKeyed(state, topic, "declaration", actual),
 );
 
 const setPartitioner = onTopic(
   `client: set ${partitionerConfig}=murmur2`,
   ({ admin }) => outcomeOf(admin.configureTopic(name, { [partitionerConfig]: "murmur2" })),
-  (_, topic, actual) => model.makeKeyed(topic, "config", actual),
+  (state, topic, actual) => model.makeKeyed(state, topic, "config", actual),
 );
 
 const makePlain = onTopic(
@@ -186,7 +186,7 @@ const grow = onTopic(
   (state, topic, actual) => {
     model.makePlain(topic);
     model.addPartition(state, topic);
-    return model.makeKeyed(topic, "declaration", actual);
+    return model.makeKeyed(state, topic, "declaration", actual);
   },
 );
 
@@ -245,9 +245,8 @@ const hasSameConfigs: IsCopied = async (...nodes) => {
 };
 
 /** The model of a queue covers the moves of queues. */
-function move(text: string, by: "mirror" | "recovery", run: (ledger: Ledger) => Promise<void>) {
-  const apply = (state: State, topic: Topic) => model.move(state, topic, by);
-  return fc.constant(onTopic(text, run, apply, (topic) => !topic.isQueue));
+function move(text: string, run: (ledger: Ledger) => Promise<void>) {
+  return fc.constant(onTopic(text, run, model.move, (topic) => !topic.isQueue));
 }
 
 /** Runs a command on a consumer group that has read a part of the topic. */
@@ -306,12 +305,8 @@ const operations: Record<OperationName, fc.Arbitrary<KeyStep>> = {
         !topic.hasCompacted && model.keys.every((key) => model.isInOnePartition(topic, key)),
     ),
   ),
-  promotion: move("mirror and promote", "mirror", ({ deployment }) =>
-    deployment.promote(hasSameConfigs),
-  ),
-  failover: move("mirror and fail over", "mirror", ({ deployment }) =>
-    deployment.failOver(hasSameConfigs),
-  ),
+  promotion: move("mirror and promote", ({ deployment }) => deployment.promote(hasSameConfigs)),
+  failover: move("mirror and fail over", ({ deployment }) => deployment.failOver(hasSameConfigs)),
   rollback: record.map((given) => {
     const write = send("http", given);
     return onTopic(
@@ -324,8 +319,8 @@ const operations: Record<OperationName, fc.Arbitrary<KeyStep>> = {
       (topic) => !topic.isQueue,
     );
   }),
-  recover: move("recover from the disk", "recovery", ({ deployment }) => deployment.recover()),
-  restore: move("restore from the bucket", "recovery", ({ deployment }) => deployment.restore()),
+  recover: move("recover from the disk", ({ deployment }) => deployment.recover()),
+  restore: move("restore from the bucket", ({ deployment }) => deployment.restore()),
   deny: key.map((key) =>
     onTopic(
       `read ${key} under a Deny ACL`,

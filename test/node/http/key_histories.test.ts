@@ -177,13 +177,44 @@ test("key histories: a grown ledger returns a key's records in the order of thei
   expect((await readOverHttp("grown", "&last=1")).partial).toBe(true);
 });
 
+test("key histories: a record that was written while a ledger was not keyed is never overlooked", async () => {
+  const topic = client.topic("unchecked");
+  const timestamp = new Date(yesterday).toISOString();
+  await topic.declare({ partitions: 2, orderBy: "key" });
+  const sent = await topic.send(1, { key });
+  const { version } = await topic.read({ key });
+  await client.admin.configureTopic("unchecked", { [keyPartitionerConfig]: "any" });
+  await write("unchecked", 2, { partition: 0, timestamp });
+  const unkeyed = await readOverHttp("unchecked");
+  await client.admin.configureTopic("unchecked", keyed);
+  for (const ifVersion of [sent.version, version, unkeyed.version])
+    expect(String(await rejectionOf(topic.send(3, { key, ifVersion })))).toContain("was not keyed");
+  const current = await topic.read({ key, acceptUnordered: true });
+  expect(current.isUnordered).toBe(true);
+
+  await client.admin.deleteRecords("unchecked", 0, -1);
+  expect(await rejectionOf(topic.read({ key, last: 1 }))).toBeInstanceOf(PartialHistoryError);
+  await topic.send(3, { key, ifVersion: current.version });
+  expect((await topic.read({ key, last: 1 })).isPartial).toBe(false);
+});
+
+test("key histories: a write to the former partition after a growth makes the order unknown", async () => {
+  await client.topic("stale").declare({ partitions: 2, orderBy: "key" });
+  await client.admin.configureTopic("stale", { [keyPartitionerConfig]: "any" });
+  await client.admin.addPartitions("stale", 3);
+  await write("stale", 1);
+  await write("stale", 2, { partition: 1, timestamp: new Date(yesterday).toISOString() });
+  await client.admin.configureTopic("stale", keyed);
+  expect((await readOverHttp("stale")).unordered).toBe(true);
+});
+
 test("key histories: a search finds a misplaced record, and every read says that its order is unknown", async () => {
   const topic = client.topic("mixed");
   await topic.declare({ partitions: 12 });
   const partition = (partitionOfKey(Buffer.from(key), 12) + 1) % 12;
   await write("mixed", 1, { partition, timestamp: new Date(yesterday).toISOString() });
-  await topic.declare({ orderBy: "key" });
   await write("mixed", 2);
+  await topic.declare({ orderBy: "key" });
   expect((await send(`${urlOf("mixed")}/search`, "POST", { key })).body.records).toHaveLength(2);
 
   expect(await rejectionOf(topic.read({ key }))).toBeInstanceOf(UnorderedHistoryError);

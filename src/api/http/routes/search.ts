@@ -159,6 +159,10 @@ const searchResponse = model("SearchResponse", {
           ),
           "How added partitions have moved the key, oldest first. Null if the topic is not keyed.",
         ),
+        boundaries: nullable(
+          Type.Array(Type.Array(Type.Integer())),
+          "The ends of the partitions each time that the topic became keyed or stopped being keyed, oldest first. Null if the topic has recorded none.",
+        ),
       },
       {
         description:
@@ -251,8 +255,12 @@ async function resolveRanges(
 }
 
 function keyPathView(topic: Topic, key: Uint8Array) {
-  const { home, moves } = pathOf(topic, key);
-  return { home, moves: moves && [...moves] };
+  const { home, moves, boundaries } = pathOf(topic, key);
+  return {
+    home,
+    moves: moves && [...moves],
+    boundaries: boundaries?.map((ends) => [...ends]) ?? null,
+  };
 }
 
 async function search(session: Session, name: string, body: SearchRequest, signal: AbortSignal) {

@@ -57,13 +57,14 @@ export function selectKeys({ image }: Host, { keys, parts, keyFetch }: FetchJob)
   const isCompacted = parts.some(
     (part) => part.code === ErrorCode.NONE && image.isCompacted(slot(part.slot)),
   );
-  const { growths = [], wasCreatedKeyed = false } = topics[0] ?? {};
+  const growths = topics[0]?.growths ?? [];
+  const boundaries = topics[0]?.configs.keyBoundariesText ?? "";
+  const hasHistory = isCompacted || growths.length > 0 || boundaries !== "";
   return {
     skippedBytes: Math.min(2 ** 31 - 1, (keyFetch ?? filter).skippedBytes),
     wasAlwaysKeyed: topics.every((topic) => topic?.wasAlwaysKeyed === true),
     isKeyed: topics.every((topic) => topic?.isKeyed === true),
     keyStarts: keyFetch?.keyStarts.map(offset) ?? [],
-    keyHistory:
-      isCompacted || growths.length > 0 ? { isCompacted, wasCreatedKeyed, growths } : null,
+    keyHistory: hasHistory ? { isCompacted, boundaries, growths } : null,
   };
 }

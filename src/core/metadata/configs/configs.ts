@@ -56,6 +56,12 @@ import {
   delayBytesMaxConfig,
   delayPausedConfig,
 } from "../../../contracts/log/delays.ts";
+import {
+  type KeyBoundaries,
+  keyBoundariesConfig,
+  noKeyBoundaries,
+  parseKeyBoundaries,
+} from "../../../contracts/operations/key_boundaries.ts";
 import { offsetGapsConfig } from "../../../contracts/operations/offset_gaps.ts";
 
 /** Kafka's codes for the resource types whose configs are stored in the metadata log. */
@@ -109,6 +115,8 @@ export interface TopicConfigs {
   readonly hasKeyIndex: boolean | null;
   readonly isErasable: boolean;
   readonly isKeyed: boolean;
+  readonly keyBoundaries: KeyBoundaries;
+  readonly keyBoundariesText: string;
   /** The topic, or the one that it was copied from, has been compacted. */
   readonly wasCompacted: boolean;
   readonly isMirrored: boolean;
@@ -207,6 +215,13 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     keyIndexConfig,
     (draft, text) => (draft.hasKeyIndex = text.trim() === "auto" ? null : booleanOf(text)),
   ],
+  [
+    keyBoundariesConfig,
+    (draft, text) => {
+      draft.keyBoundaries = parseKeyBoundaries(text);
+      draft.keyBoundariesText = text;
+    },
+  ],
   [keyCompactedConfig, (draft, text) => (draft.wasCompacted = booleanOf(text))],
   [keyErasureConfig, (draft, text) => (draft.isErasable = booleanOf(text))],
   [keyPartitionerConfig, (draft, text) => (draft.isKeyed = text.trim() === "murmur2")],
@@ -272,6 +287,8 @@ const blank: TopicConfigs = {
   hasKeyIndex: null,
   isErasable: false,
   isKeyed: false,
+  keyBoundaries: noKeyBoundaries,
+  keyBoundariesText: "",
   wasCompacted: false,
   isMirrored: false,
   isPromoted: false,

@@ -5,6 +5,10 @@
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
 import {
+  keyBoundariesConfig,
+  keyBoundariesPattern,
+} from "../../../contracts/operations/key_boundaries.ts";
+import {
   keyCompactedConfig,
   keyErasureConfig,
   keyIndexConfig,
@@ -324,6 +328,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "When a replica acknowledges: 'fsync' after syncing to disk, 'os' once in the page cache.",
   ),
   setting(
+    keyBoundariesConfig,
+    "string",
+    "",
+    { kind: "pattern", pattern: keyBoundariesPattern, expected: "a list of offsets" },
+    [],
+    "Where the partitions ended each time that pyralog.key.partitioner changed, which orders a key's records across partitions. Pyralog sets it, and a mirror copies it.",
+  ),
+  setting(
     keyCompactedConfig,
     "boolean",
     "false",
@@ -530,6 +542,7 @@ export const featureConfigs: ReadonlySet<string> = new Set([
   offsetGapsConfig,
   delayBytesMaxConfig,
   delayPausedConfig,
+  keyBoundariesConfig,
   keyCompactedConfig,
   keyErasureConfig,
   keyIndexConfig,
@@ -539,8 +552,9 @@ export const featureConfigs: ReadonlySet<string> = new Set([
 export const release11Configs = [
   offsetGapsConfig,
   allDelaysPausedConfig,
-  keyCompactedConfig,
   keyErasureConfig,
+  keyBoundariesConfig,
+  keyCompactedConfig,
 ];
 
 /** Returns an error message if these topic or broker configs need a higher feature level, otherwise null. */

@@ -578,7 +578,6 @@ export class ClusterImage extends MetadataView {
     topic.setOrigin(record);
     topic.growths = record.growths;
     topic.wasAlwaysKeyed = !record.wasKeyedLater && topic.isKeyed && !topic.isMirrored;
-    topic.wasCreatedKeyed = record.wasCreatedKeyed;
     this.topicsByNumber[number] = topic;
     this.topicsByName.set(name, topic);
     this.values.topicNamesWeight += textWeightOf(name);
@@ -606,7 +605,6 @@ export class ClusterImage extends MetadataView {
     topic.wasAlwaysKeyed = !record.wasKeyedLater;
     this.configs.change(ConfigResource.topic, name, record.configs);
     this.#reconfigure(topic, onChange);
-    topic.wasCreatedKeyed = record.wasCreatedKeyed;
     if (record.partitions > topic.slots.length)
       this.#extend(topic, record.partitions, record, onChange);
     return true;
@@ -703,8 +701,6 @@ export class ClusterImage extends MetadataView {
         ? this.configs.topicConfigs(overrides)
         : this.configs.changedTopicConfigs(topic.configs, overrides, changes);
     if (topic.configs.deadLetterSources !== deadLetterSources) this.authorizer.version += 1;
-    if (topic.wasAlwaysKeyed && !topic.isKeyed && this.featureLevel >= release11Level)
-      topic.wasCreatedKeyed = true;
     topic.wasAlwaysKeyed &&= topic.isKeyed && !topic.isMirrored;
     onChange({ kind: "configs-changed", topic, slots: topic.slots });
     if (topic.durability === durability) return;

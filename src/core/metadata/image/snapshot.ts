@@ -94,7 +94,6 @@ function* snapshotTopic(
     singleReplica: singleReplicaOrigins.indexOf(topic.singleReplica),
     growths: topic.growths,
     wasKeyedLater: topic.isKeyed && !topic.wasAlwaysKeyed,
-    wasCreatedKeyed: topic.wasCreatedKeyed,
     ...list.placementList,
     assignments: [assignment],
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],

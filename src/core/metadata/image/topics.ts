@@ -76,11 +76,6 @@ export class Topic {
    * A mirror takes its records unchecked.
    */
   wasAlwaysKeyed = false;
-  /**
-   * `wasAlwaysKeyed` has ended, as it must before partitions are added, so the topic's producers use
-   * murmur2. Only feature level 11 records that.
-   */
-  wasCreatedKeyed = false;
   /** Pyralog depends on its records, so only compaction removes them, whatever its configs say (ADR 393). */
   readonly holdsOwnState: boolean;
   #configs: TopicConfigs;

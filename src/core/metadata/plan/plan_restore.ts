@@ -196,7 +196,6 @@ function* topicUnits(
             singleReplica: singleReplicaOrigins.indexOf(origin),
             growths: topic.growths,
             wasKeyedLater: topic.isKeyed && !topic.wasAlwaysKeyed,
-            wasCreatedKeyed: topic.wasCreatedKeyed,
             configs,
           }
         : { kind: "partitions", ...shared, count: first + added.length, wall: 0 },

@@ -375,7 +375,6 @@ function topicRecord(
     singleReplica: singleReplicaOrigins.indexOf(isRecorded ? origin : "unknown"),
     growths: [],
     wasKeyedLater: false,
-    wasCreatedKeyed: false,
     topicId: newTopicId(image, random),
     name: topic.name,
     partitions,

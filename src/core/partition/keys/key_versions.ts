@@ -8,6 +8,7 @@ import type { Offset, Slot } from "../../../base/ids.ts";
 import { Random } from "../../../base/random.ts";
 import { run } from "../../../base/steps.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
+import { mayHaveMisplacedSince } from "../../../contracts/operations/key_boundaries.ts";
 import type { KeyVersion } from "../../../contracts/operations/keys.ts";
 import type { Holding } from "../../../limits/budget.ts";
 import { keyLookupsMax } from "../../../limits/limits.ts";
@@ -149,16 +150,16 @@ export class KeyVersions implements PartitionFeature {
   }
 
   /** Returns why the version does not describe this log, or null. */
-  #whyForeign(
-    slot: Slot,
-    { topicId, partition, leaderEpoch, position }: KeyVersion,
-  ): string | null {
+  #whyForeign(slot: Slot, version: KeyVersion): string | null {
+    const { topicId, partition, leaderEpoch, position } = version;
     const { image } = this.#env;
     const topic = image.slotTopic(slot);
     if (topicId !== topic?.id)
       return "the version is from another topic, or from a deleted one of this name";
     if (partition !== image.slotPartition(slot))
       return `the version is from partition ${partition}, where the key no longer belongs`;
+    if (mayHaveMisplacedSince(topic.configs.keyBoundaries, version))
+      return "the topic was not keyed for some time since the version, so another partition may have a newer record of the key";
     const end = this.#logs.endOf(slot);
     if (position <= image.epochEnd(slot, leaderEpoch, end).end) return null;
     // A client's metadata can lag, so an epoch that ends too early proves nothing without a loss.

@@ -169,6 +169,8 @@ const examples: readonly AnyMessage[] = [
   { kind: "due-appended", slot, request, code: 6 },
   { kind: "placement-request", slot, request: 7 },
   { kind: "placement-response", slot, request: 7, isMisplaced: true },
+  { kind: "end-request", slot, request: 7 },
+  { kind: "end-response", slot, request: 7, end: 2 ** 40 },
   { kind: "share", slot, body: Uint8Array.of(1, 2) },
   { kind: "stored", slot, epoch, base, lastBase: end, incarnation },
   { kind: "window-probe", slot, mark: 59, incarnation },

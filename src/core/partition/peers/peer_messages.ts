@@ -212,6 +212,9 @@ export const messageTables = {
   "placement-request": { type: 80, fields: { request } },
   /** Whether the partition's recent records have a key that murmur2 puts elsewhere. */
   "placement-response": { type: 81, fields: { request, isMisplaced: flag } },
+  /** These two need feature level 11. `end` is the high watermark, or -1 if the partition is not open. */
+  "end-request": { type: 96, fields: { request } },
+  "end-response": { type: 97, fields: { request, end: integer(-1) } },
 
   /** From the leader of a delay partition to that of its target. */
   "due-batches": { type: 60, fields: { request, batches: payload } },
@@ -241,6 +244,8 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
     "sizes-response",
     "placement-request",
     "placement-response",
+    "end-request",
+    "end-response",
     "due-batches",
     "due-appended",
   ] as const),
