@@ -68,8 +68,10 @@ async function isDeclared(host: Host, name: string, settings: TopicSettings): Pr
     wanted.every((config) =>
       own.some((each) => each.name === config.name && each.value === config.value),
     );
-  if (isSame && orderBy !== undefined) warnIfExpiring(name, entries);
-  return isSame;
+  if (!isSame || orderBy === undefined) return isSame;
+  if (limitsToLift(entries).length > 0) return false;
+  warnIfExpiring(name, entries);
+  return true;
 }
 
 export async function declareTopic(
@@ -96,15 +98,27 @@ async function makeLedger(admin: Admin, name: string, chosen: readonly string[])
     if (hasCode(error, ErrorCode.TOPIC_AUTHORIZATION_FAILED)) return [];
     throw error;
   });
-  const { isKeyed, isMirrored, defaultLimits } = keyRulesOf(entries);
+  const lifted = limitsToLift(entries).filter((limit) => !chosen.includes(limit));
   const changes: Record<string, string> = { [keyPartitionerConfig]: "murmur2" };
-  for (const limit of isKeyed || isMirrored ? [] : defaultLimits)
-    if (!chosen.includes(limit)) changes[limit] = "-1";
-  await admin.configure({ topic: name }, changes);
+  for (const limit of lifted) changes[limit] = "-1";
+  try {
+    await admin.configure({ topic: name }, changes);
+    if (lifted.length > 0) return;
+  } catch (error) {
+    // A user that may only use an existing ledger can still start.
+    const isDenied = hasCode(error, ErrorCode.TOPIC_AUTHORIZATION_FAILED);
+    if (!isDenied || !keyRulesOf(entries).isKeyed) throw error;
+  }
   warnIfExpiring(name, entries);
 }
 
-/** A topic that was keyed already keeps its retention, because lifting it could fill a disk. */
+/** An ordered queue makes its topic keyed without making it a ledger. */
+function limitsToLift(entries: readonly ConfigEntry[]): readonly string[] {
+  const { isKeyed, isMirrored, hasQueue, defaultLimits } = keyRulesOf(entries);
+  return isMirrored || (isKeyed && !hasQueue) ? [] : defaultLimits;
+}
+
+/** Any other topic that was keyed already keeps its retention, because lifting it could fill a disk. */
 function warnIfExpiring(name: string, entries: readonly ConfigEntry[]): void {
   const { isKeyed, isMirrored, expiresByDefault } = keyRulesOf(entries);
   if (isKeyed && !isMirrored && expiresByDefault)

@@ -37,6 +37,7 @@ export function keyRulesOf(configs: readonly DescribedConfig[]) {
   return {
     isKeyed: valueOf(keyPartitionerConfig) === "murmur2",
     isMirrored,
+    hasQueue: valueOf(holdsConfig) !== "",
     /** Its retention is decided by a queue or by a mirror's source, so it is no ledger even if it is keyed. */
     isManaged: isMirrored || (valueOf(holdsConfig) !== "" && !keepsForever),
     compacts: policy.includes("compact"),

@@ -98,7 +98,7 @@ test("key histories: a ledger stays one if it has a queue, whichever was declare
   expect(String(await rejectionOf(compaction))).toContain("--force");
 });
 
-test("key histories: the topic of an ordered queue keeps the default retention", async () => {
+test("key histories: the topic of an ordered queue keeps the default retention until it is declared as a ledger", async () => {
   await write("older-jobs", 1);
   for (const name of ["older-jobs", "newer-jobs"]) {
     await client.queue(name).declare({ orderBy: "key" });
@@ -106,10 +106,12 @@ test("key histories: the topic of an ordered queue keeps the default retention",
     expect(await overridesOf(name)).not.toHaveProperty(["retention.ms"]);
     expect(await client.admin.keys.previewTrim(name)).toBeNull();
   }
-  using warn = spyOn(console, "warn").mockImplementation(() => {});
   await client.topic("newer-jobs").declare({ orderBy: "key" });
-  expect(warn.mock.calls).toEqual([[expect.stringContaining("newer-jobs was already keyed")]]);
-  expect(await overridesOf("newer-jobs")).not.toHaveProperty(["retention.ms"]);
+  await client.queue("newer-jobs").declare({ orderBy: "key" });
+  expect(await overridesOf("newer-jobs")).toMatchObject({
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+  });
 });
 
 test("key histories: the CLI says what a change does to the keys, and doctor names a default", async () => {
@@ -123,6 +125,9 @@ test("key histories: the CLI says what a change does to the keys, and doctor nam
     "rejects conditional writes",
   );
   expect(await change("--unset", "retention.ms")).toContain("warned is keyed");
+  using warn = spyOn(console, "warn").mockImplementation(() => {});
+  await client.topic("warned").declare({ orderBy: "key" });
+  expect(warn.mock.calls).toEqual([[expect.stringContaining("warned was already keyed")]]);
   const { out } = await run("doctor");
   expect(out.match(/topic \S+(?= +warn +is keyed)/g)).toEqual(["topic warned"]);
   const config = { "retention.ms": "1d" };
