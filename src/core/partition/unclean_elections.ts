@@ -58,7 +58,7 @@ export class UncleanElections {
       if (topic === undefined) continue;
       const waitedMs = (before.get(slot) ?? -sampleMs) + sampleMs;
       this.#waitedMs.set(slot, waitedMs);
-      if (waitedMs < delayMs || !topic.configs.allowsUncleanElection) continue;
+      if (waitedMs < delayMs || !topic.allowsUncleanElection) continue;
       if (
         due.length < sealsPerCommandMax &&
         previewUncleanElection(image, slot).result.code === ErrorCode.NONE

@@ -192,7 +192,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
     name: "unclean-without-config",
     description: "every topic gets automatic unclean elections",
     edits: [
-      ["src/core/partition/unclean_elections.ts", " || !topic.configs.allowsUncleanElection", ""],
+      ["src/core/partition/unclean_elections.ts", " || !topic.allowsUncleanElection", ""],
     ],
     test: [uncleanTests, "without the config"],
     violation,

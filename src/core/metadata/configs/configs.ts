@@ -127,6 +127,7 @@ export interface TopicConfigs {
   /** From the broker config. It applies only to recovered topics. */
   readonly isRetentionPaused: boolean;
   readonly allowsUncleanElection: boolean;
+  readonly overridesUncleanElection: boolean;
   readonly isRemoteCopyDisabled: boolean;
   readonly deletesRemoteOnDisable: boolean;
   /** -1 means no limit, and -2 the same as the total retention. */
@@ -296,6 +297,7 @@ const blank: TopicConfigs = {
   isTiered: false,
   isRetentionPaused: false,
   allowsUncleanElection: false,
+  overridesUncleanElection: false,
   isRemoteCopyDisabled: false,
   deletesRemoteOnDisable: false,
   localRetentionBytes: -2,
@@ -451,6 +453,7 @@ export class Configs {
       overridesMinInsyncReplicas,
       overridesRetentionBytes: isExplicit(overrides, "retention.bytes"),
       overridesRetentionMs: isExplicit(overrides, "retention.ms"),
+      overridesUncleanElection: overrides.has("unclean.leader.election.enable"),
     };
   }
 

@@ -199,6 +199,12 @@ export class Topic {
   get deletes(): boolean {
     return this.configs.deletes && !this.holdsOwnState;
   }
+  /** No default applies to an internal topic. Only a delay topic can allow them, by following its target. */
+  get allowsUncleanElection(): boolean {
+    const { allowsUncleanElection, overridesUncleanElection } = this.configs;
+    if (!this.holdsOwnState) return allowsUncleanElection;
+    return this.delayTarget !== null && allowsUncleanElection && overridesUncleanElection;
+  }
   get allowsDeleteRecords(): boolean {
     return this.isMirrored || (!this.holdsOwnState && (this.deletes || !this.compacts));
   }

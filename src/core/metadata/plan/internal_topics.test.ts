@@ -54,14 +54,18 @@ test.each([
   expect(findRegistryProblem(topicOf(fixture, "_schemas"))).toBeNull();
 });
 
-test("internal topics: a new _schemas ignores a default that allows unclean elections", () => {
+test("internal topics: none follows a default that allows unclean elections", () => {
   const fixture = new MetadataFixture();
   const operations = [{ name: unclean, value: "true", operation: "set" } as const];
   const changes = [{ resource: "broker", name: "", replace: false, operations } as const];
   fixture.run({ kind: "alter-configs", changes, validateOnly: false });
-  for (const name of ["orders", "_schemas"]) fixture.create(name);
-  expect(topicOf(fixture, "orders").configs.allowsUncleanElection).toBe(true);
-  expect(topicOf(fixture, "_schemas").configs.allowsUncleanElection).toBe(false);
+  const names = ["orders", "_schemas", "__consumer_offsets", "__delayed.orders"];
+  for (const name of names) fixture.create(name);
+  expect(alter(fixture, "_schemas", unclean, "true")).toBe(ErrorCode.INVALID_CONFIG);
+  const allowed = () => names.filter((name) => topicOf(fixture, name).allowsUncleanElection);
+  expect(allowed()).toEqual(["orders"]);
+  alter(fixture, "orders", unclean, "true");
+  expect(allowed()).toEqual(["orders", "__delayed.orders"]);
 });
 
 test("internal topics: the registry cannot write with fewer replicas than min.insync.replicas", () => {

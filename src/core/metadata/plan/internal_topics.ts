@@ -62,7 +62,7 @@ const cleanElections: Requirement = {
   config: "unclean.leader.election.enable",
   value: "false",
   harm: "would let it lose records in a failover",
-  isMet: ({ allowsUncleanElection }) => !allowsUncleanElection,
+  isMet: (configs) => !(configs.allowsUncleanElection && configs.overridesUncleanElection),
 };
 
 /** Unlike the coordinators' topics, these are created by a client. */
