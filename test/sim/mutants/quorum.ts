@@ -191,9 +191,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "unclean-without-config",
     description: "every topic gets automatic unclean elections",
-    edits: [
-      ["src/core/partition/unclean_elections.ts", " || !topic.allowsUncleanElection", ""],
-    ],
+    edits: [["src/core/partition/unclean_elections.ts", " || !topic.allowsUncleanElection", ""]],
     test: [uncleanTests, "without the config"],
     violation,
   },

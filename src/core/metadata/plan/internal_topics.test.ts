@@ -60,6 +60,8 @@ test("internal topics: none follows a default that allows unclean elections", ()
   const changes = [{ resource: "broker", name: "", replace: false, operations } as const];
   fixture.run({ kind: "alter-configs", changes, validateOnly: false });
   const names = ["orders", "_schemas", "__consumer_offsets", "__delayed.orders"];
+  const topics = [coordinatorTopic(fixture.image, "__consumer_offsets")];
+  fixture.run({ kind: "create-topics", topics, validateOnly: false });
   for (const name of names) fixture.create(name);
   expect(alter(fixture, "_schemas", unclean, "true")).toBe(ErrorCode.INVALID_CONFIG);
   const allowed = () => names.filter((name) => topicOf(fixture, name).allowsUncleanElection);
