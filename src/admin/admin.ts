@@ -8,6 +8,7 @@ export * from "./delays.ts";
 export * from "./dead_letters.ts";
 export * from "./redrive_progress.ts";
 export * from "./endpoint.ts";
+export * from "./erasures.ts";
 export * from "./group_listing.ts";
 export * from "./groups.ts";
 export * from "./hanging_transactions.ts";

@@ -7,7 +7,7 @@ import {
   stepBytesOf,
 } from "../contracts/log/delays.ts";
 import { nextTimeOf } from "../contracts/log/schedule_rules.ts";
-import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
+import { keyErasureConfig, keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import { batchHeaderBytes } from "../wire/batch.ts";
 import { ownRulesOf } from "../wire/record_validation.ts";
 import { BatchBuilder, type NewRecord } from "../wire/records.ts";
@@ -31,6 +31,7 @@ export function importRulesOf(configs: readonly ConfigEntry[]) {
     rules: ownRulesOf({ configs: rules, deletes: policy.includes("delete"), retentionMs }),
     batchBytesMax: limitOf("max.message.bytes"),
     isKeyed: values.get(keyPartitionerConfig) === "murmur2",
+    canErase: configs.length === 0 || values.get(keyErasureConfig) === "true",
     validatedParts: (["key", "value"] as const).filter(
       (part) => values.get(`confluent.${part}.schema.validation`) === "true",
     ),

@@ -4,6 +4,7 @@
 import { createWriteStream } from "node:fs";
 import { finished } from "node:stream/promises";
 import { setTimeout as sleep } from "node:timers/promises";
+import { mayHaveErasures } from "../admin/admin.ts";
 import {
   type Assignment,
   type Client,
@@ -28,6 +29,7 @@ import { progress } from "./progress.ts";
 import { requirePartition } from "./topic.ts";
 import { warnOfQueues } from "./topic_loss.ts";
 import { writeOutput, printMessage } from "./terminal.ts";
+import { ExportedErasures } from "./export_erasures.ts";
 import { WaitingExport } from "./export_waiting.ts";
 import { countWaiting } from "./waiting.ts";
 import { RegistrySchemas } from "./export_schemas.ts";
@@ -45,6 +47,8 @@ const transactionPollMs = 200;
 /** Writes the committed records of some partitions, in one pass or several. */
 class RecordExport {
   count = 0;
+  /** Null unless the topic erases keys. */
+  erasures: ExportedErasures | null = null;
   readonly #client: Client;
   readonly #source: { readonly topic: string; readonly partitionCount: number };
   readonly #sink: Sink;
@@ -71,6 +75,14 @@ class RecordExport {
     return { positions: new Map(this.#next) };
   }
 
+  #lineOf(partition: number, record: ConsumedRecord): string {
+    const { topic, partitionCount } = this.#source;
+    const { offset, timestamp } = record;
+    const head = { topic, partition, partitionCount, offset, timestamp };
+    this.count += 1;
+    return `${formatExportLine({ ...head, ...this.#schemas.fieldsOf(record) }, record)}\n`;
+  }
+
   async write(
     assignments: readonly Assignment[],
     onStart: () => void,
@@ -83,7 +95,6 @@ class RecordExport {
     onStart();
     for (const { partition, offset } of consumer.positions) this.#next.set(partition, offset);
     const total = consumer.positions.reduce((sum, { lag }) => sum + Math.max(0, lag), this.count);
-    const { topic, partitionCount } = this.#source;
     const bar = progress(total);
     try {
       for await (const { partition, records } of consumer) {
@@ -91,10 +102,10 @@ class RecordExport {
         let text = "";
         for (const record of records) {
           if (isSkipped?.(record) === true) continue;
-          const { offset, timestamp } = record;
-          const head = { topic, partition, partitionCount, offset, timestamp };
-          text += `${formatExportLine({ ...head, ...this.#schemas.fieldsOf(record) }, record)}\n`;
-          this.count += 1;
+          if (this.erasures === null) text += this.#lineOf(partition, record);
+          else
+            for (const each of this.erasures.replace(partition, record))
+              text += this.#lineOf(...each);
         }
         const last = records.at(-1);
         if (last !== undefined) this.#next.set(partition, last.offset + 1);
@@ -135,6 +146,10 @@ export async function exportTopic(
     const records = new RecordExport(client, topic, partitions.length, sink, schemas);
     const waiting = new WaitingExport(client, topic, schemas);
     try {
+      if (await mayHaveErasures(client.erasureHost(topic))) {
+        pause();
+        records.erasures = await ExportedErasures.find(client, assignmentsOf(selection, from));
+      }
       await records.write(assignmentsOf(selection, from), pause);
       if (!includesWaiting) {
         const leftCount = (await countWaiting(client, [topic]))(topic);

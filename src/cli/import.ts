@@ -1,7 +1,7 @@
 // `pyralog import` produces the lines of an export. It checks them first, so that a file is stored whole
 // or not at all (ADR 290).
 
-import { importRulesOf, restoreWaiting } from "../admin/admin.ts";
+import { checkMayErase, importRulesOf, restoreWaiting } from "../admin/admin.ts";
 import { calendar } from "../calendar/calendar.ts";
 import { type Client, KafkaError } from "../client/client.ts";
 import {
@@ -137,6 +137,10 @@ class Checker {
     if (this.#failure !== null) throw this.#failure;
   }
 
+  get hasErasures(): boolean {
+    return this.#check.hasErasures;
+  }
+
   get hasUncheckedSchemas(): boolean {
     return this.#unchecked.length > 0;
   }
@@ -250,6 +254,7 @@ export async function importTopic(
         checker.throwIfFailed();
         await checker.checkStatedSchemas();
         await checker.checkSchemaIds(cluster);
+        if (checker.hasErasures) await checkMayErase(client.erasureHost(topic));
         await store(source, checker, buffer, isByKey);
       } catch (error) {
         buffer.failure ??= error instanceof Error ? error : new Error(String(error));

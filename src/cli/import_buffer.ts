@@ -1,12 +1,17 @@
 // Collects the lines of an import, and hands them to the producer together. They then go from their list
 // into their batches without an object for each.
 
-import { restoreWaiting } from "../admin/admin.ts";
+import {
+  type CopiedMarker,
+  copyMarkers,
+  type ErasureHost,
+  restoreWaiting,
+} from "../admin/admin.ts";
 import { assert } from "../base/assert.ts";
 import { calendar } from "../calendar/calendar.ts";
 import type { Client, Producer, ProducerOptions } from "../client/client.ts";
 import { delayTopicOf } from "../contracts/log/delays.ts";
-import { numberAt, RecordList, unset } from "../record_codec/record_codec.ts";
+import { copiedMarkerOf, numberAt, RecordList, unset } from "../record_codec/record_codec.ts";
 import { headersDroppedFor } from "../wire/job_options.ts";
 import { addLine, type Location } from "./lines.ts";
 
@@ -30,6 +35,11 @@ export class ImportBuffer {
   #waiting: Parameters<Producer["enqueue"]>[0][] = [];
   #waitingBytes = 0;
   #timer: Timer | undefined;
+  readonly #erasureHost: ErasureHost;
+  /** They follow all of `#records`, and must be stored before any further record. */
+  #markers: CopiedMarker[] = [];
+  /** Markers follow each other, and can share their batches until another line comes. */
+  #lineAfterMarkers: Parameters<ImportBuffer["add"]> | null = null;
 
   constructor(client: Client, topic: string, options: ProducerOptions) {
     this.#producer = client.producer({
@@ -40,17 +50,26 @@ export class ImportBuffer {
     });
     this.#delayProducer = client.producer(options);
     this.#topic = topic;
+    this.#erasureHost = client.erasureHost(topic);
   }
 
   get hasCapacity(): boolean {
-    return this.#producer.hasCapacity && this.#waitingBytes < bytesMax;
+    return this.#producer.hasCapacity && !this.#needsFlush;
+  }
+
+  get #needsFlush(): boolean {
+    return (
+      this.#waitingBytes >= bytesMax ||
+      this.#markers.length >= countMax ||
+      this.#lineAfterMarkers !== null
+    );
   }
 
   waitForCapacity(): Promise<void> {
-    return this.#waitingBytes < bytesMax ? this.#producer.waitForCapacity() : this.flush();
+    return this.#needsFlush ? this.flush() : this.#producer.waitForCapacity();
   }
 
-  /** The line has been checked. Returns its timestamp, or `unset`. */
+  /** The line has been checked, and the buffer has capacity. Returns its timestamp, or `unset`. */
   add(line: Uint8Array, location: Location, isByKey: boolean): number {
     const records = this.#records;
     const index = records.count;
@@ -59,7 +78,11 @@ export class ImportBuffer {
     if (isByKey) records.partitions[index] = unset;
     const timestamp = numberAt(records.timestamps, index);
     const delayed = records.delays[index];
-    if (delayed !== undefined) {
+    if (records.erasures[index] || this.#markers.length > 0) {
+      if (records.erasures[index]) this.#markers.push(copiedMarkerOf(records, index));
+      else this.#lineAfterMarkers = [line, location, isByKey];
+      records.truncate(index, sideBytes);
+    } else if (delayed !== undefined) {
       this.#addWaiting(index, delayed);
       this.#waitingBytes += line.length;
       records.truncate(index, sideBytes);
@@ -90,10 +113,29 @@ export class ImportBuffer {
   async flush(): Promise<void> {
     this.#send();
     await this.#producer.flush();
+    await this.#flushMarkers();
     const waiting = this.#waiting;
     [this.#waiting, this.#waitingBytes] = [[], 0];
     for (const record of waiting) this.#delayProducer.enqueue(record, this.#onRestored);
     await this.#delayProducer.flush();
+  }
+
+  async #flushMarkers(): Promise<void> {
+    const markers = this.#markers.splice(0);
+    const line = this.#lineAfterMarkers;
+    this.#lineAfterMarkers = null;
+    if (markers.length === 0 || this.failure !== null) return;
+    try {
+      await copyMarkers(this.#erasureHost, markers);
+      this.recordCount += markers.length;
+    } catch (error) {
+      this.failure = error instanceof Error ? error : new Error(String(error));
+      return;
+    }
+    if (line === null) return;
+    this.add(...line);
+    this.#send();
+    await this.#producer.flush();
   }
 
   #send(): void {

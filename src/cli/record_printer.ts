@@ -83,6 +83,7 @@ function linePrinter(isWide: boolean, { decode }: PrintOptions): PrintOne {
   const beforeKey = `${reset}  ${cyan}`;
   const afterKey = `${reset}  `;
   const noValue = colorize("red", "(null)");
+  const erasure = colorize("red", "(erased)");
   let canHint = decode !== true;
   /** The records of a batch mostly have one timestamp. */
   let last = { timestamp: Number.NaN, topic: "", partition: -1, start: new Uint8Array(0) };
@@ -104,7 +105,7 @@ function linePrinter(isWide: boolean, { decode }: PrintOptions): PrintOne {
     out.writeAscii(beforeKey);
     writeField(out, key);
     out.writeAscii(afterKey);
-    if (value === null) out.writeAscii(noValue);
+    if (value === null) out.writeAscii(record.erased ? erasure : noValue);
     else writeField(out, value);
     if (isWide && headers.length > 0) {
       out.writeAscii("  ");

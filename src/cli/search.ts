@@ -105,6 +105,7 @@ function matchOf(view: SearchResponse["records"][number]): Match {
     timestamp: view.timestamp === null ? -1 : Date.parse(view.timestamp),
     key: bytesOf(view.keyBase64),
     value: bytesOf(view.valueBase64),
+    ...(view.erased && { erased: true }),
     headers: (view.headers ?? []).map(({ key, value, valueBase64 }) => ({
       key,
       value: bytesOf(valueBase64, value),

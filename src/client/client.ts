@@ -6,6 +6,8 @@
 
 import { Admin } from "./admin/admin.ts";
 import type { ClientOptions } from "./client_options.ts";
+import type { ErasureHost } from "../admin/admin.ts";
+import { erasureHostOf } from "./keys/erasures.ts";
 import { ConditionalWrites } from "./keys/conditional_writes.ts";
 import { Consumer } from "./consumer/consumer.ts";
 import type { Assignment, ConsumerOptions } from "./consumer/consumer_options.ts";
@@ -86,6 +88,7 @@ export {
 } from "./consumer/offsets.ts";
 export type { DeclaredQueue, QueueSettings, TopicSettings } from "./declare.ts";
 export type { ConsumeOptions } from "./group/partition_worker.ts";
+export type { ErasureState, ErasureStatus } from "../contracts/operations/erasures.ts";
 export type { KeyHistory, ReadOptions } from "./keys/key_reads.ts";
 export {
   type Handler,
@@ -232,6 +235,14 @@ export class Client implements AsyncDisposable {
     return keepUntilClosed(this.#consumers, new Consumer(this.#network, assignments, options));
   }
 
+  /** For the CLI, which erases many keys at once and imports markers. @internal */
+  erasureHost(topic: string): ErasureHost {
+    return erasureHostOf(
+      { network: this.#network, admin: this.admin, conditional: this.#conditional },
+      topic,
+    );
+  }
+
   /** For the CLI: like `Topic.consume`, but with several topics. @internal */
   consumeInGroup(
     group: string,
@@ -239,12 +250,10 @@ export class Client implements AsyncDisposable {
     handler: Handler<Uint8Array | null>,
     options: ConsumeOptions = {},
   ): { readonly done: Promise<void>; readonly positions: () => readonly Position[] } {
-    const runner = new HandlerRunner(
-      group,
-      new ValueCodec("", { format: "bytes" }),
-      handler,
-      options,
-    );
+    const runner = new HandlerRunner(group, new ValueCodec("", { format: "bytes" }), handler, {
+      ...options,
+      onErased: handler,
+    });
     let worker: GroupWorker | undefined;
     const start = () =>
       (worker = new GroupWorker(this.#network, { group, topics }, runner, options));

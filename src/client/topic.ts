@@ -1,7 +1,8 @@
 // Topics with typed values, and what they have in common with queues: what a service sends to, and runs its
 // handlers on (ADR 175).
 
-import { type DelayCounts, type Schedule } from "../admin/admin.ts";
+import { type DelayCounts, describeErasure, eraseKeys, type Schedule } from "../admin/admin.ts";
+import type { ErasureStatus } from "../contracts/operations/erasures.ts";
 import { copyHeaders } from "../wire/job_options.ts";
 import type { Admin } from "./admin/admin.ts";
 import {
@@ -41,6 +42,7 @@ import type { ListWaitingOptions } from "./delays/delays.ts";
 import { isUnknownTopic, KafkaError, UsageError } from "./errors.ts";
 import { GroupWorker } from "./group/group_worker.ts";
 import { type Handler, HandlerRunner, type Received, workerRules } from "./consumer/attempt.ts";
+import { erasureHostOf } from "./keys/erasures.ts";
 import { type KeyHistory, readKey, type ReadOptions } from "./keys/key_reads.ts";
 import type { Link, LinkOptions, LinkRequests } from "./links.ts";
 import type { Network } from "./network/network.ts";
@@ -95,6 +97,7 @@ const consumeRules = {
   backoffMs: millisecondsFrom(0),
   maxBackoffMs: millisecondsFrom(0),
   deadLetterTopic: topicName,
+  onErased: callback,
   onAssigned: callback,
   onRevoked: callback,
   from: startAt,
@@ -295,6 +298,32 @@ export class Topic<T, Input = T> extends Destination<T, Input> {
   declare(settings: TopicSettings = {}): Promise<void> {
     checkOptions("declare", settings, topicRules);
     return declareTopic(this.host, this.name, settings);
+  }
+
+  /**
+   * Erases the key's records for good, and cancels its waiting records and schedules. Resolves once `read`
+   * no longer returns the records. The topic needs the config `pyralog.key.erasure=true`, and the user needs
+   * the permissions Write and Delete. After an error, repeat the call.
+   * @throws KafkaError if the config or a permission is missing, or an open transaction outlasts the call.
+   * @throws UnreachableError after two minutes without success.
+   * @example
+   * await ledger.erase({ key: "account-7" });
+   */
+  async erase(options: { readonly key: string | Uint8Array }): Promise<void> {
+    checkOptions("erase", options, { key: textOrBytes }, ["key"]);
+    const keys = [Buffer.from(options.key)];
+    await eraseKeys(erasureHostOf(this.host, this.name), keys).catch(explainUnknownTopic);
+  }
+
+  /**
+   * Says how far the key's last erasure has come, and what it waits for.
+   * @example
+   * const { state, waitsFor } = await ledger.erasure({ key: "account-7" });
+   */
+  async erasure(options: { readonly key: string | Uint8Array }): Promise<ErasureStatus> {
+    checkOptions("erasure", options, { key: textOrBytes }, ["key"]);
+    const key = Buffer.from(options.key);
+    return describeErasure(erasureHostOf(this.host, this.name), key).catch(explainUnknownTopic);
   }
 
   /**

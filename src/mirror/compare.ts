@@ -11,6 +11,7 @@ import { type ConsumedRecord, KafkaError } from "../client/client.ts";
 import { Consumer, type FetchedBatch, recordsOf } from "../client/internal.ts";
 import { hashRecords, hasSameRecords } from "../wire/mirrored_batches.ts";
 import type { Cluster, Clusters, OffsetRange } from "./cluster.ts";
+import { MissingRecords } from "./erasures.ts";
 
 export interface Comparison extends PartitionId, OffsetRange {
   /** Records that both clusters have in the range. */
@@ -28,12 +29,13 @@ let largeComparisons: Promise<unknown> = Promise.resolve();
 
 /**
  * Compares the offsets that both clusters have, below `promotedAt`. Until the promotion, the destination
- * must have deleted nothing by itself, and a compacted topic must have the same latest values.
+ * must have deleted nothing by itself, and a compacted topic must have the same latest values. In a
+ * topic that erases keys, a cluster may lack only the records that a later marker of their key explains.
  */
 export async function verifyPartition(
   clusters: Clusters,
   id: PartitionId,
-  isCompacted: boolean,
+  { isCompacted, erases }: { readonly isCompacted: boolean; readonly erases: boolean },
   promotedAt = Infinity,
 ): Promise<Comparison> {
   const isMirrored = promotedAt === Infinity;
@@ -48,12 +50,18 @@ export async function verifyPartition(
       return differing(`the destination has deleted the offsets below ${copy.start}`);
     try {
       const latest = isCompacted && isMirrored ? new LatestValues() : null;
+      const missing = { source: new MissingRecords(), destination: new MissingRecords() };
       let records = 0;
       const onRecord: OnRecord = (theirs, ours) => {
         latest?.add(theirs, ours);
+        if (erases) {
+          missing.source.add(theirs, ours);
+          missing.destination.add(ours, theirs);
+        }
         if (theirs !== undefined && ours !== undefined) records += 1;
       };
-      let difference = await compareRecords(clusters, id, range, isCompacted, onRecord);
+      let difference = await compareRecords(clusters, id, range, isCompacted || erases, onRecord);
+      difference ??= await findUnexplained(clusters, id, range.end, missing);
       difference ??= (await latest?.findDifference(clusters.source, id, range.end)) ?? null;
       return { ...id, ...range, records, difference };
     } catch (error) {
@@ -63,18 +71,37 @@ export async function verifyPartition(
   }
 }
 
-/** Receives the records of one offset. The one that is undefined was removed by compaction. */
+/** The marker that explains a missing record can be at `end` or later. */
+async function findUnexplained(
+  clusters: Clusters,
+  id: PartitionId,
+  end: number,
+  missing: Readonly<Record<keyof Clusters, MissingRecords>>,
+): Promise<string | null> {
+  for (const side of ["source", "destination"] as const) {
+    const records = missing[side];
+    if (records.firstOffset === undefined) continue;
+    await using later = new BatchReader(clusters[side], id, { start: end, end: Infinity });
+    while (records.firstOffset !== undefined && (await later.peek()) !== undefined)
+      for (const record of later.take(Infinity)) records.add(record);
+    if (records.firstOffset !== undefined)
+      return `the ${side} lacks the record at offset ${records.firstOffset}, and has no erasure of its key`;
+  }
+  return null;
+}
+
+/** Receives the records of one offset. The one that is undefined was removed by the cleaner. */
 type OnRecord = (original?: ConsumedRecord, copy?: ConsumedRecord) => void;
 
 /**
- * Returns the first difference. Unless the topic is compacted, a record that only one cluster has is
- * one. Without `onRecord`, batches with the same bytes are not decompressed.
+ * Returns the first difference. Unless the topic `isCleaned` by compaction or erasures, a record that only
+ * one cluster has is one. Without `onRecord`, batches with the same bytes are not decompressed.
  */
 export async function compareRecords(
   { source, destination }: Clusters,
   id: PartitionId,
   range: OffsetRange,
-  isCompacted: boolean,
+  isCleaned: boolean,
   onRecord?: OnRecord,
 ): Promise<string | null> {
   await using originals = new BatchReader(source, id, range);
@@ -89,7 +116,7 @@ export async function compareRecords(
       continue;
     }
     const to = Math.min(original?.to ?? Infinity, copy?.to ?? Infinity);
-    const difference = findDifference(originals.take(to), copies.take(to), isCompacted, onRecord);
+    const difference = findDifference(originals.take(to), copies.take(to), isCleaned, onRecord);
     if (difference !== null) return difference;
   }
 }
@@ -102,12 +129,12 @@ export async function compareHashesFirst(
   clusters: Clusters,
   id: PartitionId,
   range: OffsetRange,
-  isCompacted: boolean,
+  isCleaned: boolean,
 ): Promise<string | null> {
   const originals = await hashBatches(clusters.source, id, range);
   const copies = await hashBatches(clusters.destination, id, range);
   if (originals.hash === copies.hash) return null;
-  const compare = () => compareRecords(clusters, id, range, isCompacted);
+  const compare = () => compareRecords(clusters, id, range, isCleaned);
   if (!originals.hasLarge && !copies.hasLarge) return compare();
   const difference = largeComparisons.then(compare);
   largeComparisons = Promise.allSettled([difference]);
@@ -129,7 +156,7 @@ async function hashBatches(cluster: Cluster, id: PartitionId, range: OffsetRange
 function findDifference(
   originals: readonly ConsumedRecord[],
   copies: readonly ConsumedRecord[],
-  isCompacted: boolean,
+  isCleaned: boolean,
   onRecord?: OnRecord,
 ): string | null {
   for (let i = 0, j = 0; i < originals.length || j < copies.length;) {
@@ -139,7 +166,7 @@ function findDifference(
     if (original !== undefined && copy !== undefined) {
       const field = differingField(original, copy);
       if (field !== null) return `offset ${offset} differs in its ${field}`;
-    } else if (!isCompacted) {
+    } else if (!isCleaned) {
       const side = copy === undefined ? "source" : "destination";
       return `only the ${side} has a record at offset ${offset}`;
     }
@@ -154,7 +181,7 @@ function findDifference(
  */
 export async function compareTails(
   { source, destination }: Clusters,
-  tails: readonly (PartitionId & { readonly start: number; readonly isCompacted: boolean })[],
+  tails: readonly (PartitionId & { readonly start: number; readonly isCleaned: boolean })[],
 ): Promise<string | null> {
   const readHashes = async ({ network }: Cluster) => {
     const hashes = new Map<string, Map<number, string>>();
@@ -179,10 +206,7 @@ export async function compareTails(
     for (const offset of [...(originals?.keys() ?? []), ...(copies?.keys() ?? [])]) {
       const original = originals?.get(offset);
       const copy = copies?.get(offset);
-      if (
-        original !== copy &&
-        !(tail.isCompacted && (original === undefined || copy === undefined))
-      )
+      if (original !== copy && !(tail.isCleaned && (original === undefined || copy === undefined)))
         return `${keyOf(tail)} has diverged: offset ${offset} differs`;
     }
   }
@@ -198,6 +222,7 @@ function differingField(a: ConsumedRecord, b: ConsumedRecord): string | null {
   if (!isSame(a.key, b.key)) return "key";
   if (!isSame(a.value, b.value)) return "value";
   if (a.timestamp !== b.timestamp) return "timestamp";
+  if (a.erased !== b.erased) return "erasure of its key";
   return Bun.deepEquals(a.headers, b.headers) ? null : "headers";
 }
 

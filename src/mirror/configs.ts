@@ -8,6 +8,7 @@ import { QueueConfig } from "../contracts/log/share.ts";
 import { keyBoundariesConfig } from "../contracts/operations/key_boundaries.ts";
 import {
   keyCompactedConfig,
+  keyErasureConfig,
   keyIndexConfig,
   keyPartitionerConfig,
 } from "../contracts/operations/keys.ts";
@@ -28,6 +29,7 @@ const copiedConfigs: ReadonlySet<string> = new Set([
   delayBytesMaxConfig,
   keyBoundariesConfig,
   keyCompactedConfig,
+  keyErasureConfig,
   keyIndexConfig,
   keyPartitionerConfig,
 ]);
@@ -70,6 +72,10 @@ export function valueOf(configs: readonly ConfigEntry[] | undefined, name: strin
 
 export function isCompacted(configs?: readonly ConfigEntry[]): boolean {
   return valueOf(configs, "cleanup.policy").includes("compact");
+}
+
+export function erasesKeys(configs?: readonly ConfigEntry[]): boolean {
+  return valueOf(configs, keyErasureConfig) === "true";
 }
 
 /** The limits and expiry times of a broker that a client can notice, and its defaults for new topics. */

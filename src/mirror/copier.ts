@@ -250,7 +250,8 @@ function hasTaskDue({ state, start, end, sourceStart, retryAt }: PartitionCopy):
 }
 
 function isFetchable({ state, isAtLimit, of }: PartitionCopy): boolean {
-  return state === "copying" && !isAtLimit && performance.now() >= (of.heldUntil ?? 0);
+  const isHeld = of.lacksErasure === true || performance.now() < (of.heldUntil ?? 0);
+  return state === "copying" && !isAtLimit && !isHeld;
 }
 
 function isLarge({ batch }: Append): boolean {

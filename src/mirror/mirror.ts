@@ -28,8 +28,16 @@ import {
   type Selector,
   type TopicReport,
 } from "./cluster.ts";
-import { type ConfigOverrides, configChanges, isCompacted, valueOf } from "./configs.ts";
+import {
+  type ConfigOverrides,
+  configChanges,
+  erasesKeys,
+  isCompacted,
+  valueOf,
+} from "./configs.ts";
 import { Copier } from "./copier.ts";
+import { describeUnerasableCopy } from "./erasures.ts";
+import { keyErasureConfig } from "../contracts/operations/keys.ts";
 import { type Ends, findHiddenGroups, GroupOffsets } from "./group_offsets.ts";
 import { findLeftBehind, findUnmatched } from "./obstacles.ts";
 import { findOwnership, isPromoted, savePromotions } from "./ownership.ts";
@@ -360,9 +368,12 @@ export class Mirror {
   async #copyConfigs(originals: ReadonlyMap<string, TopicMetadata>): Promise<void> {
     const { source, destination } = this.#clusters;
     const isDue = performance.now() - this.#configsCopiedAt >= intervalsMs.configs;
+    // The destination rejects a topic's first erasure marker until it has the config.
+    const needsConfigs = ({ isConfigured, lacksErasure, copies }: Topic) =>
+      !isConfigured || lacksErasure || copies.some(({ state }) => state === "resuming");
     const topics = [...this.#topics.values()].filter(
-      ({ name, sourceId, isConfigured }) =>
-        (isDue || !isConfigured) && originals.get(name)?.topicId === sourceId,
+      (topic) =>
+        (isDue || needsConfigs(topic)) && originals.get(topic.name)?.topicId === topic.sourceId,
     );
     const names = topics.map(({ name }) => name);
     const theirs = await source.configs(names, (name) =>
@@ -401,10 +412,17 @@ export class Mirror {
       topic.tombstoneMs = Number(
         wanted.find(({ name }) => name === "delete.retention.ms")?.value ?? Infinity,
       );
+      topic.lacksErasure = erasesKeys(wanted) && !erasesKeys(current);
       try {
         if (Object.keys(changes).length > 0)
           await destination.admin.configureTopic(topic.name, changes);
+        topic.lacksErasure &&= changes[keyErasureConfig] !== "true";
         [topic.isConfigured, topic.error] = [true, null];
+        if (topic.lacksErasure)
+          this.#onError(
+            topic.name,
+            `stopped: ${describeUnerasableCopy(topic.name, "destination")}`,
+          );
       } catch (error) {
         this.#onError(
           topic.name,
@@ -496,7 +514,9 @@ export class Mirror {
       lag,
       remainingMs:
         lag < oldest.lag ? Math.round((lag * (now - oldest.at)) / (oldest.lag - lag)) : null,
-      stoppedPartitions: sum((copy) => Number(copy.isStopped || schemaConflict !== null)),
+      stoppedPartitions: sum((copy) =>
+        Number(copy.isStopped || schemaConflict !== null || topic.lacksErasure === true),
+      ),
       hasSchemaConflict: schemaConflict !== null,
       ...this.#errorFields(topic.name, schemaConflict ?? copyError),
     };

@@ -13,6 +13,7 @@ import { KafkaError } from "../client/client.ts";
 import { backoffMs, isTransient, leaderOf } from "../client/internal.ts";
 import { type Clusters, messageOf, type OffsetRange } from "./cluster.ts";
 import { compareHashesFirst } from "./compare.ts";
+import { erasesKeys } from "./configs.ts";
 import { countUsed, gapsIn } from "../contracts/operations/offset_gaps.ts";
 import { targetOf } from "../contracts/log/delays.ts";
 
@@ -31,6 +32,8 @@ export interface MirroredTopic {
   isFirstCopy: boolean;
   /** Monotonic ms before which no record is fetched, because it might decode with another schema. */
   heldUntil?: number;
+  /** The source erases keys and the destination does not, so no record is fetched. */
+  lacksErasure?: boolean;
 }
 
 /** Writes one line for the operator. */
@@ -163,7 +166,13 @@ export class PartitionCopy implements PartitionId {
 
   async #compare(clusters: Clusters, logStart: number): Promise<void> {
     const range = { start: Math.max(logStart, this.#suspectFrom - comparedOffsets), end: this.end };
-    const difference = await compareHashesFirst(clusters, this, range, this.of.isCompacted);
+    let difference = await compareHashesFirst(clusters, this, range, this.of.isCompacted);
+    // The source may have started to erase keys since the mirror has last read its configs.
+    if (
+      difference !== null &&
+      erasesKeys((await clusters.source.configs([this.topic])).get(this.topic))
+    )
+      difference = await compareHashesFirst(clusters, this, range, true);
     if (difference === null) return;
     this.state = "diverged";
     throw new Error(

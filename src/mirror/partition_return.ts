@@ -15,7 +15,7 @@ import {
   recordBytes,
   recordsOf,
 } from "../client/internal.ts";
-import { Codec } from "../contracts/log/batch_summary.ts";
+import { Attribute, Codec } from "../contracts/log/batch_summary.ts";
 import {
   batchBaseOffset,
   batchBaseSequence,
@@ -146,7 +146,8 @@ export class PartitionReturn implements PartitionId {
         // Their records go back with the target.
         if (targetOf(this.topic) !== null && isOutboxKey(record.key)) continue;
         const size = recordBytes(record);
-        if (bytes + size > room) await flush();
+        // A bit in the header of their batch makes records erasure markers.
+        if (bytes + size > room || record.erased !== records[0]?.erased) await flush();
         records.push(record);
         bytes += size;
         isCompressed ||= batchCodec(fetched.batch) !== Codec.none;
@@ -169,10 +170,17 @@ export class PartitionReturn implements PartitionId {
     const commit = { topic, partition, offset: -1, metadata };
     await commitOffsets(destination.network, rollbackGroup, [commit], { id: "", epoch: -1 });
 
-    const plain = buildBatch(records, { producerId, producerEpoch: 0, baseSequence: sequence });
+    const attributes = elementAt(records, 0).erased ? Attribute.erases : 0;
+    const plain = buildBatch(records, {
+      producerId,
+      producerEpoch: 0,
+      baseSequence: sequence,
+      attributes,
+    });
     // Every client reads gzip, but zstd compresses better.
     let batch = compressBatch(plain, isCompressed ? "gzip" : "none");
-    if (batch.length > this.#setup.batchBytesMax) batch = compressBatch(plain, "zstd");
+    if (batch.length > this.#setup.batchBytesMax && attributes === 0)
+      batch = compressBatch(plain, "zstd");
     const partitions = [{ index: partitionIndex(partition), records: batch }];
     const topics = [{ name: topic, topicId: noTopicId, partitions }];
     const { baseOffset } = await atLeader(source.network, this, async (node) => {

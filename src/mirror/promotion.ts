@@ -21,7 +21,8 @@ import {
   partitionsOf,
   type Selector,
 } from "./cluster.ts";
-import { isCompacted } from "./configs.ts";
+import { erasesKeys, isCompacted } from "./configs.ts";
+import { findUnerasable } from "./erasures.ts";
 import { compareTails } from "./compare.ts";
 import { type Ends, findHiddenGroups, GroupOffsets, readGroups } from "./group_offsets.ts";
 import {
@@ -83,10 +84,14 @@ export async function promote(
   const names = topics.map(({ name }) => name);
   const unpaused = await findUnpaused(source, "source", names);
   if (unpaused !== null) return unpaused;
+  const unerasable = await findUnerasable(clusters, names, "destination");
+  if (unerasable !== null) return unerasable;
   for (const message of await findLostConfigs({ ...clusters, kind: "promotion" }, names))
     options.log(`warning: ${message}`);
   const configs = await source.configs(names);
-  const compacted = new Set(names.filter((name) => isCompacted(configs.get(name))));
+  const cleaned = new Set(
+    names.filter((name) => isCompacted(configs.get(name)) || erasesKeys(configs.get(name))),
+  );
   const deadline = performance.now() + options.timeoutMs;
   let quiet = { ends: new Array<number>(), since: 0, reason: "", isCompared: false };
   // The loop ends only if the source has not moved while the final offsets were copied.
@@ -103,7 +108,7 @@ export async function promote(
     const isQuiet = performance.now() - quiet.since >= options.quietMs;
     let reason = isQuiet ? await findUncopied(clusters, ids, ends) : quiet.reason;
     if (reason === null && !quiet.isCompared) {
-      const difference = await compareEnds(clusters, ids, compacted);
+      const difference = await compareEnds(clusters, ids, cleaned);
       // A record that arrives meanwhile is not a divergence.
       if (difference !== null && Bun.deepEquals(await source.offsets(ids, Time.latest), ends))
         return difference;
@@ -199,14 +204,14 @@ async function copyGroups(
 async function compareEnds(
   clusters: Clusters,
   ids: readonly PartitionId[],
-  compacted: ReadonlySet<string>,
+  cleaned: ReadonlySet<string>,
 ): Promise<string | null> {
   const tails = (await clusters.destination.ranges(ids)).map(({ start, end }, i) => {
     const id = elementAt(ids, i);
     return {
       ...id,
       start: Math.max(start, end - comparedOffsets),
-      isCompacted: compacted.has(id.topic),
+      isCleaned: cleaned.has(id.topic),
     };
   });
   return compareTails(clusters, tails);

@@ -26,6 +26,7 @@ import {
   findUnmatched,
   type Move,
 } from "./obstacles.ts";
+import { findUnerasable } from "./erasures.ts";
 import { savePromotions } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
 import { PartitionReturn, rollbackGroup } from "./partition_return.ts";
@@ -62,6 +63,8 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   const unpaused = await findUnpaused(destination, "destination", names);
   if (unpaused !== null) return unpaused;
   const move = { source: destination, destination: source, kind: "rollback" } as const;
+  const unerasable = await findUnerasable(move, names, "source");
+  if (unerasable !== null) return unerasable;
   const hidden = await findHiddenGroups(destination, options.groups, "destination");
   if (hidden?.level === "error") return hidden.message;
   const findings = await findMembers(move, options.groups, promotions, options.ignoresMembers);

@@ -6,7 +6,7 @@ import { Time } from "../client/client.ts";
 import { plural } from "../text/plural.ts";
 import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
 import { type Comparison, verifyPartition } from "./compare.ts";
-import { isCompacted } from "./configs.ts";
+import { erasesKeys, isCompacted } from "./configs.ts";
 import { findOwnership, isPromoted } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
 
@@ -36,6 +36,8 @@ export async function verify(
     );
   }
   const configs = await clusters.source.configs([...topics.keys()]);
+  // A promoted topic can start to erase keys by itself.
+  const copyConfigs = await clusters.destination.configs([...promotions.keys()]);
   const ids = [...topics.values()].flatMap(partitionsOf);
   const shared = ids.filter((id) => copies.get(id.topic)?.partitions[id.partition]);
   const ends = await awaitCopies(clusters, shared, promotions);
@@ -50,7 +52,10 @@ export async function verify(
     const result = await verifyPartition(
       clusters,
       id,
-      isCompacted(configs.get(id.topic)),
+      {
+        isCompacted: isCompacted(configs.get(id.topic)),
+        erases: [configs, copyConfigs].some((each) => erasesKeys(each.get(id.topic))),
+      },
       promotedAt,
     );
     if (result.difference !== null || result.end >= end) return result;

@@ -1,6 +1,7 @@
 // Finds the records of an import that its topic would reject, before any of them is stored (ADR 290).
 
-import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
+import { assert } from "../base/assert.ts";
+import { describeUnerasable, keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import type { PartitionChoice } from "../contracts/operations/copies.ts";
 import {
   frameOf,
@@ -29,6 +30,8 @@ export interface ImportTarget {
   readonly batchBytesMax: number;
   /** Whether each key has one partition. */
   readonly isKeyed: boolean;
+  /** False if the topic is known to reject erasures. */
+  readonly canErase: boolean;
   /** The parts that need a schema ID of the subject TOPIC-key or TOPIC-value. */
   readonly validatedParts: readonly RecordPart[];
 }
@@ -51,6 +54,8 @@ const schemaUsesMax = 2000;
 export class ImportCheck {
   /** The first line with each schema ID. The caller checks that the subject has it. */
   readonly schemaUses = new Map<string, { subject: string; id: SchemaId; line: number }>();
+  /** The caller then checks that its user may erase keys. */
+  hasErasures = false;
   readonly #target: ImportTarget;
   readonly #options: ImportOptions;
   /** Of the records that state no count. */
@@ -75,6 +80,11 @@ export class ImportCheck {
   /** Returns why the topic would reject the record, or null. */
   add(records: RecordList, index: number, line: number): string | null {
     const { rules, validatedParts } = this.#target;
+    if (records.erasures[index]) {
+      this.hasErasures = true;
+      if (!this.#target.canErase) return describeUnerasable(this.#target.name);
+      return this.#addPartition(records, index);
+    }
     const now = this.#options.now();
     // Like the leader, the rules skip a timestamp of -1.
     const timestamp = Math.max(-1, numberAt(records.timestamps, index));
@@ -98,7 +108,8 @@ export class ImportCheck {
     if (partition >= partitionCount)
       return `topic "${name}" has partitions 0 to ${partitionCount - 1}, not ${partition}`;
     const home = isKeyed ? records.partitionOfKey(index, partitionCount, partition) : partition;
-    if (home === partition) return null;
+    // An erasure can have a marker in every partition.
+    if (home === partition || records.erasures[index]) return null;
     return `the key belongs in partition ${home}, not ${partition}, because the topic has ${keyPartitionerConfig}=murmur2, so import the records by key`;
   }
 
@@ -151,4 +162,12 @@ export function statedSchemasOf(
     const guid = guids[part];
     return guid === undefined ? [] : { id, guid };
   });
+}
+
+/** Copies an erasure marker out of the list. Its partition is undefined if its line has none. */
+export function copiedMarkerOf(records: RecordList, index: number) {
+  const key = records.fieldAt(index, keyColumn);
+  assert(key !== null, "the parser has checked that a marker has a key");
+  const partition = numberAt(records.partitions, index);
+  return { key: new Uint8Array(key), partition: partition === unset ? undefined : partition };
 }

@@ -5,7 +5,7 @@ import { assert } from "../base/assert.ts";
 const recordNames = [
   ...["value", "key", "headers", "valueBase64", "keyBase64", "partition", "timestamp"],
   ...["topic", "offset", "valueEncoding", "partitionCount"],
-  ...["keySchemaId", "valueSchemaId", "keySchemaError", "valueSchemaError"],
+  ...["keySchemaId", "valueSchemaId", "keySchemaError", "valueSchemaError", "erased"],
 ];
 const importNames = ["delayed", "keySchemaGuid", "valueSchemaGuid"];
 export const names = [...recordNames, "records", "next", "atEnd", "name", ...importNames];

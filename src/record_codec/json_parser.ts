@@ -66,7 +66,7 @@ export interface JsonOptions {
   readonly isRestProxy?: boolean;
   /** An export has whatever Kafka clients have stored: any number of headers, and any timestamp. */
   readonly isExport?: boolean;
-  /** Whether a record may have the schema GUIDs of an export, and the field `delayed`, which the caller finds in `RecordList.delays`. */
+  /** Whether a record may have the schema GUIDs of an export, `delayed` and `erased`, which the caller finds in the `RecordList`. */
   readonly allowsDelayed?: boolean;
 }
 
@@ -92,6 +92,7 @@ const next = fieldOf("next");
 const atEnd = fieldOf("atEnd");
 const name = fieldOf("name");
 const delayed = fieldOf("delayed");
+const erased = fieldOf("erased");
 
 const quote = 0x22;
 const comma = 0x2c;
@@ -324,12 +325,26 @@ class Parser {
     if (sourceCount !== unset) this.#out.setSourceCount(sourceCount);
     if (fields.has(keySchemaGuid)) this.#addSchemaGuid("key", keySchemaGuid);
     if (fields.has(valueSchemaGuid)) this.#addSchemaGuid("value", valueSchemaGuid);
+    if (fields.has(erased)) this.#addErasure();
     if (!fields.has(delayed)) return;
     if (this.#json[fields.start(delayed)] !== openBrace)
       this.#fail(delayed, "is invalid. Expected object");
     if (fields.has(timestamp))
       this.#fail(timestamp, "does not apply to a waiting record. Remove it");
     this.#out.delays[this.#out.count - 1] = JSON.parse(this.#textOf(fields, delayed)) as object; // proof: it starts with a brace
+  }
+
+  /** A marker that was stored as an ordinary record would leave the copy with the key's history. */
+  #addErasure(): void {
+    const text = this.#textOf(ofRecord, erased);
+    if (text === "false") return;
+    if (text !== "true") this.#fail(erased, "is invalid. Expected boolean");
+    if (this.#options.allowsDelayed !== true)
+      this.#fail(erased, "marks an erasure. Send its key to the topic's /erasures instead");
+    const hasKey = ofRecord.has(key) || ofRecord.has(keyBase64);
+    if (!hasKey || [value, valueBase64, delayed].some((field) => ofRecord.has(field)))
+      this.#fail(erased, 'marks an erasure, which needs a key and "value": null, and cannot wait');
+    this.#out.erasures[this.#out.count - 1] = true;
   }
 
   #addSchemaGuid(part: "key" | "value", field: number): void {

@@ -134,6 +134,7 @@ export class JsonWriter extends ByteWriter {
   #valueType: ValueType | null = null;
   #offset = 0;
   #timestamp = 0;
+  #isErasure = false;
   /** Null until a field has a control character, which few records do. */
   #isBinary: boolean | null = false;
   /** Where the last time was written, because the records of a batch mostly have one timestamp. */
@@ -169,15 +170,17 @@ export class JsonWriter extends ByteWriter {
     else this.#selectHeaders(headersAt(cursor, records));
     this.#offset = cursor.offset;
     this.#timestamp = cursor.timestamp;
+    this.#isErasure = cursor.erases;
     return this;
   }
 
-  select({ key, value, headers, offset, timestamp }: StoredRecord): this {
+  select({ key, value, headers, offset, timestamp, erased }: StoredRecord): this {
     this.#key.set(key);
     this.#value.set(value);
     this.#selectHeaders(headers);
     this.#offset = offset;
     this.#timestamp = timestamp;
+    this.#isErasure = erased === true;
     return this;
   }
 
@@ -208,6 +211,7 @@ export class JsonWriter extends ByteWriter {
     decodedValue: Decoded = null,
   ): void {
     this.writeOpenMetadata(partition, this.#offset, this.#timestamp);
+    if (this.#isErasure) this.writeAscii(',"erased":true');
     this.writeContents(formats, decodedKey, decodedValue);
   }
 

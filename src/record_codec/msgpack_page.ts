@@ -16,6 +16,7 @@ export function encodeMsgpackPage(
     // msgpackr would encode a number above 32 bits as a float.
     offset: rest.offset > 0xffff_ffff ? BigInt(rest.offset) : rest.offset,
     timestamp: isoTime(rest.timestamp),
+    ...(rest.erased && { erased: true }),
     key,
     value,
     ...(headers.length === 0 ? {} : { headers }),

@@ -20,7 +20,7 @@ export function encodeProtobufPage(
   isUnordered = false,
 ): Uint8Array<ArrayBuffer> {
   const writer = new BinaryWriter();
-  for (const [partition, { offset, timestamp, key, value, headers }] of page) {
+  for (const [partition, { offset, timestamp, key, value, headers, erased }] of page) {
     writer.tag(1, LengthDelimited).fork();
     writer.tag(1, Varint).int32(partition).tag(2, Varint).int64(offset);
     if (isRepresentable(timestamp)) {
@@ -36,6 +36,7 @@ export function encodeProtobufPage(
       if (header.value !== null) writer.tag(2, LengthDelimited).bytes(header.value);
       writer.join();
     }
+    if (erased) writer.tag(7, Varint).bool(true);
     writer.join();
   }
   writer.tag(2, LengthDelimited).string(next);
@@ -53,7 +54,7 @@ export function encodeJsonPage(
   isPartial = false,
   isUnordered = false,
 ): string {
-  const records = page.map(([partition, { offset, timestamp, key, value, headers }]) => ({
+  const records = page.map(([partition, { offset, timestamp, key, value, headers, erased }]) => ({
     partition: partition || undefined,
     offset: offset === 0 ? undefined : String(offset),
     timestamp: isRepresentable(timestamp)
@@ -68,6 +69,7 @@ export function encodeJsonPage(
             key: each.key || undefined,
             value: each.value?.toBase64(),
           })),
+    erased,
   }));
   return JSON.stringify({
     records: page.length === 0 ? undefined : records,

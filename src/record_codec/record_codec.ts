@@ -5,6 +5,7 @@
 
 export { ByteWriter } from "./byte_writer.ts";
 export {
+  copiedMarkerOf,
   describeUnregistered,
   ImportCheck,
   type ImportTarget,

@@ -59,6 +59,8 @@ export class RecordList {
   readonly schemaGuids: ({ key?: string; value?: string } | undefined)[] = [];
   /** For the waiting records of an export: their field `delayed`. Like `sourceCounts`, it has holes. */
   readonly delays: (object | undefined)[] = [];
+  /** For the erasure markers of an export. It has holes too. */
+  readonly erasures: (true | undefined)[] = [];
   readonly side = new ByteWriter(0);
   readonly #source: Uint8Array;
   /** Has a row for the next record too. A start beyond the source is in `side`. A size of -1 is null. */
@@ -167,6 +169,7 @@ export class RecordList {
     this.sourceCounts.splice(count);
     if (this.schemaGuids.length > count) this.schemaGuids.length = count;
     if (this.delays.length > count) this.delays.length = count;
+    if (this.erasures.length > count) this.erasures.length = count;
     this.side.position = sideBytes;
     this.#clearNext();
   }

@@ -9,6 +9,8 @@ interface Contents {
   readonly key: Bytes;
   readonly value: Bytes;
   readonly headers: readonly { readonly key: string; readonly value: Bytes }[];
+  /** The record is an erasure marker. */
+  readonly erased?: boolean | undefined;
 }
 
 interface Origin {
@@ -60,8 +62,10 @@ function unambiguous(head: Origin & Place): object {
 }
 
 /** Returns the line without its newline. */
-export function formatExportLine(head: Origin & Place, { key, value, headers }: Contents): string {
-  const fields = `${JSON.stringify(unambiguous(head)).slice(0, -1)},${formatField("key", key)},${formatField("value", value)}`;
+export function formatExportLine(head: Origin & Place, contents: Contents): string {
+  const { key, value, headers, erased } = contents;
+  const start = JSON.stringify(unambiguous(head)).slice(0, -1);
+  const fields = `${start}${erased ? ',"erased":true' : ""},${formatField("key", key)},${formatField("value", value)}`;
   if (headers.length === 0) return `${fields}}`;
   const list = headers.map(
     (header) => `{"name":${JSON.stringify(header.key)},${formatField("value", header.value)}}`,

@@ -319,6 +319,8 @@ export class RecordCursor {
   valueStart = 0;
   valueEnd = 0;
   readonly skipsHeaders: boolean;
+  /** Whether the batch's records are erasure markers. */
+  readonly erases: boolean;
   readonly #header: DataView;
   readonly #varints = new Varints();
 
@@ -335,6 +337,7 @@ export class RecordCursor {
     this.#header = new DataView(batch.buffer, batch.byteOffset, batchHeaderBytes);
     this.#varints.reset(records);
     this.count = batchRecordsCount(this.#header, 0);
+    this.erases = (batchAttributes(this.#header, 0) & Attribute.erases) !== 0;
   }
 
   get offset(): number {

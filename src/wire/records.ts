@@ -40,6 +40,8 @@ export interface NewRecord {
 /** A decoded record. Key, value and header values are views into the batch. */
 export interface StoredRecord extends Required<NewRecord> {
   readonly offset: number;
+  /** Only an erasure marker has this field. */
+  readonly erased?: true;
 }
 
 /** Batch header fields. By default the batch is neither idempotent nor transactional. */
@@ -242,13 +244,14 @@ export function readRecords(
 
 /** Decodes the record at the cursor, which iterates over `records` and has checked every length. */
 export function recordAt(cursor: RecordCursor, records: Uint8Array): StoredRecord {
-  return {
+  const record = {
     offset: cursor.offset,
     timestamp: cursor.timestamp,
     key: cursor.hasKey ? records.subarray(cursor.keyStart, cursor.keyEnd) : null,
     value: cursor.hasValue ? records.subarray(cursor.valueStart, cursor.valueEnd) : null,
     headers: headersAt(cursor, records),
   };
+  return cursor.erases ? { ...record, erased: true } : record;
 }
 
 export function headersAt(cursor: RecordCursor, records: Uint8Array): RecordHeader[] {

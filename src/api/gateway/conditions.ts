@@ -58,6 +58,12 @@ export function rejectConditions(request: Request, what: string): void {
   }
 }
 
+/** For an RPC method that changes something else than the end of one partition. */
+export function checkNoExpectedOffset(metadata: Headers): void {
+  if (!metadata.has(expectedHeader)) return;
+  throw new Problem("validation", `${expectedHeader} applies only to Produce. Remove it.`);
+}
+
 export function idempotencyOf(
   principal: string,
   key: string,

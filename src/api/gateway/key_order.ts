@@ -29,9 +29,9 @@ export function orderKeyPage(
   // Each part of the copy is one record.
   const { parts } = found.filter(() => true);
   const records: (Parameters<Page["add"]>[1] &
-    Record<"partition" | "offset" | "timestamp", number>)[] = [];
-  forEachRecord(parts, ({ offset, timestamp, headerCount }, part) =>
-    records.push({ ...part, offset, timestamp, headerCount }),
+    Record<"partition" | "offset" | "timestamp", number> & { erased: boolean })[] = [];
+  forEachRecord(parts, ({ offset, timestamp, headerCount, erases }, part) =>
+    records.push({ ...part, offset, timestamp, headerCount, erased: erases }),
   );
   const byPartition = Map.groupBy(records, ({ partition }) => partition);
   const lists = new Map(Array.from(partitions, (each) => [each, byPartition.get(each) ?? []]));

@@ -2,6 +2,7 @@
 // whether its history is complete and in order, and its version (ADR 280).
 
 import { parseStartPosition } from "../../admin/admin.ts";
+import { viewOf } from "../../base/arrays.ts";
 import { readGenerationOf } from "../../contracts/operations/key_boundaries.ts";
 import { needsOldest, needsSuperseded } from "../../contracts/operations/key_history.ts";
 import {
@@ -13,6 +14,7 @@ import {
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { httpRecordsMax, keyScanMax } from "../../limits/limits.ts";
 import { type Page, recordsOf } from "../../record_codec/record_codec.ts";
+import { isErasureBatch } from "../../wire/erasure_markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { digestOfKey } from "../../wire/record_keys.ts";
 import { pathOf } from "./key_order.ts";
@@ -57,8 +59,10 @@ export class KeyRead {
   /** Null until `start`. */
   #started: Started | null = null;
   #isUnordered = false;
-  /** A leader has reported a log start, which this node's metadata may not have yet. */
-  #hasSeenTrim = false;
+  /** The partitions whose leader has reported a log start, which this node's metadata may not have yet. */
+  #trimmed: readonly number[] = [];
+  /** The partitions in which the read has met an erasure marker. What they lost before it is erased anyway. */
+  readonly #erased = new Set<number>();
 
   constructor(session: Session, selection: KeySelection, accepted: Accepted) {
     this.#session = session;
@@ -83,12 +87,15 @@ export class KeyRead {
       compactable: needsSuperseded(wanted) ? [...starts.keys()] : [],
       generation,
     };
-    this.#hasSeenTrim = first === "earliest" && needed.some(([, start]) => start > 0);
+    const seen = first === "earliest" ? needed.filter(([, start]) => start > 0) : [];
+    this.#trimmed = seen.map(([partition]) => partition);
     return positions;
   }
 
   /** Call with each page of the read, before `isUnordered` and `versionAt`. */
-  onPage({ isUnordered }: Page): void {
+  onPage({ isUnordered, parts }: Page): void {
+    for (const { partition, batch } of parts)
+      if (isErasureBatch(viewOf(batch), 0)) this.#erased.add(partition);
     this.#isUnordered ||= isUnordered;
   }
 
@@ -103,10 +110,15 @@ export class KeyRead {
    */
   get isPartial(): boolean {
     const started = this.#started;
-    if (started === null || this.#hasSeenTrim) return this.#hasSeenTrim;
+    if (started === null) return false;
+    const matters = (partition: number) => !this.#erased.has(partition);
     const { gateway } = this.#session;
     const { topic, origin, compactable } = started;
-    return gateway.isTrimmed(topic, origin) || gateway.isCompacted(topic, compactable);
+    return (
+      this.#trimmed.some(matters) ||
+      gateway.isTrimmed(topic, new Map([...origin].filter(([partition]) => matters(partition)))) ||
+      gateway.isCompacted(topic, compactable.filter(matters))
+    );
   }
 
   /**
@@ -152,15 +164,17 @@ export class KeyRead {
           );
         const page = await poll.readOnce(httpRecordsMax, 0);
         this.onPage(page);
-        for (const [partition, { offset }] of recordsOf(page))
+        for (const [partition, { offset, erased }] of recordsOf(page)) {
+          if (erased) found = found.filter((each) => each.partition !== partition);
           if (offset >= poll.keyStart) found.push({ partition, offset });
+        }
         found = found.slice(Math.max(0, found.length - wanted));
       }
     } finally {
       poll.stop();
     }
     // Some of the index's last entries were of aborted or compacted records.
-    if (poll.keyStart > 0 && found.length < wanted)
+    if (poll.keyStart > 0 && found.length < wanted && this.#erased.size === 0)
       return this.#findLast(topic, starts, wanted, 16 * keyLast);
     const firsts = new Map(found.toReversed().map(({ partition, offset }) => [partition, offset]));
     const positions: Positions = new Map(

@@ -48,6 +48,7 @@ import { userRoutes } from "./routes/users.ts";
 import type { SaslOptions } from "../../server/access/auth/sasl_session.ts";
 import { authentication } from "./authentication.ts";
 import type { Monitoring } from "../../server/listeners/api_contract.ts";
+import { erasureRoutes } from "./routes/erasures.ts";
 import { delayRoutes } from "./routes/delays.ts";
 
 export type { NodeDescription } from "./routes/cluster.ts";
@@ -108,6 +109,7 @@ export function createApi(
         .use(queueRoutes(gateway))
         .use(jobRoutes(gateway))
         .use(delayRoutes(gateway))
+        .use(erasureRoutes(gateway))
         .use(linkRoutes(gateway, links))
         .use(linkReadRoutes(gateway, links, sasl !== null)),
     )

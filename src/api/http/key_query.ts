@@ -1,4 +1,4 @@
-// The parameters that name one record key, as text or as bytes.
+// The parameters that name record keys, as text or as bytes.
 
 import { Type } from "@sinclair/typebox";
 import { Problem } from "../gateway/problems.ts";
@@ -12,6 +12,12 @@ export function keyQuery(description: string) {
     key: Type.Optional(Type.String({ description, maxLength })),
     keyBase64: Type.Optional(Type.String({ description: "A binary key.", maxLength, pattern })),
   };
+}
+
+export function keyListFields(maxItems: number) {
+  const listOf = (description: string, options: object) =>
+    Type.Optional(Type.Array(Type.String({ maxLength, ...options }), { description, maxItems }));
+  return { keys: listOf("The exact keys.", {}), keysBase64: listOf("Binary keys.", { pattern }) };
 }
 
 export function keyOf(given: { readonly key?: string; readonly keyBase64?: string }) {

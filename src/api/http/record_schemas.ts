@@ -64,6 +64,12 @@ export const recordSchema = strictModel("ProducerRecord", {
       { type: "string", format: "date-time" },
     ),
   ),
+  erased: Type.Optional(
+    Type.Boolean({
+      description:
+        "From a read or an export. In an NDJSON upload, true erases the key, which needs the Delete ACL. Any other write rejects true.",
+    }),
+  ),
   keySchemaId: Type.Optional(schemaId),
   keySchemaError: Type.Optional(Type.String({ description: ignored })),
   valueSchemaId: Type.Optional(schemaId),
@@ -98,6 +104,12 @@ export const recordViewSchema = model("ConsumerRecord", {
   partition: partitionSchema,
   offset: offsetSchema,
   timestamp: nullable(timeSchema),
+  erased: Type.Optional(
+    Type.Boolean({
+      description:
+        "True for an erasure marker, whose value is null. Forget the earlier records that its partition had of its key.",
+    }),
+  ),
   key: Type.Optional(Type.Unknown()),
   keyBase64: Type.Optional(Type.String()),
   value: Type.Optional(Type.Unknown()),

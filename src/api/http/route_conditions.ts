@@ -40,6 +40,7 @@ const listedKinds = {
   "POST /v1/topics/:topic/partitions": "repeatable",
   "POST /v1/topics/:topic/partitions/:partition/unclean-election": "repeatable",
   "POST /v1/topics/:topic/delayed-records/cancel": "repeatable",
+  "POST /v1/topics/:topic/erasures": "repeatable",
   "POST /v1/topics/:topic/links": "repeatable",
   "POST /v1/groups/:group/poll": "repeatable",
   "POST /v1/groups/:group/ack": "repeatable",

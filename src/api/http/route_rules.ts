@@ -66,6 +66,9 @@ export const routeRules = {
   "GET /v1/topics/:topic/delayed-records": consume,
   "POST /v1/topics/:topic/delayed-records/cancel": on("Topic", "Write"),
   "GET /v1/topics/:topic/schedules": on("Topic", "Read"),
+  "POST /v1/topics/:topic/erasures": on("Topic", "Write", "Delete"),
+  // The leader also requires Read or Delete.
+  "GET /v1/topics/:topic/erasures": on("Topic", "Describe"),
   "POST /v1/topics/:topic/search": consume,
   "POST /v1/topics/:topic/links": on("Topic", "Read"),
   "DELETE /v1/links": on("Cluster", "Alter"),

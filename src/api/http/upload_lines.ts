@@ -21,6 +21,7 @@ import { Problem } from "../gateway/problems.ts";
 import { checkSourceCounts, type WriteOptions } from "../gateway/record_write.ts";
 import type { Session } from "../gateway/session.ts";
 import { type WriteResults, writeRecords } from "../gateway/writes.ts";
+import { writeWithErasures } from "./upload_erasures.ts";
 import { registryOf } from "../schemas/loader.ts";
 import { encodeRecords, type PartSchemas } from "../schemas/serde.ts";
 import { findReadable } from "../schemas/access.ts";
@@ -114,10 +115,12 @@ export class Upload {
     if (this.#options.isDryRun) return this.#checkGroup(topic, group);
     const { plain, waiting, problems } = group;
     if (plain.numbers.length > 0) {
-      const results = await writeRecords(this.#session, topic, plain.records, this.#options);
+      const write = plain.records.erasures.length > 0 ? writeWithErasures : writeRecords;
+      const results = await write(this.#session, topic, plain.records, this.#options);
       group.results = results;
       for (const [i, problem] of results.problems)
         problems.set(elementAt(plain.numbers, i), problem);
+      if ("failure" in results && results.failure !== null) throw results.failure;
     }
     if (waiting !== null) await this.#writeWaiting(topic, waiting, group);
   }
@@ -198,6 +201,7 @@ export class Upload {
       }
       records.free();
     }
+    if (check.hasErasures) this.#session.authorize("Delete", "Topic", topic.name);
     if (check.schemaUses.size === 0) return;
     const state = await (await registryOf(this.#session)).current();
     for (const use of check.schemaUses.values())
@@ -212,6 +216,7 @@ export class Upload {
     const target = {
       name,
       isKeyed,
+      canErase: configs.isErasable,
       partitionCount: slots.length,
       rules: ownRulesOf(topic),
       batchBytesMax: topic.maxMessageBytes,

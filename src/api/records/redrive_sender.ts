@@ -13,6 +13,7 @@ import { copyHeaders } from "../../wire/job_options.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { buildBatch, type StoredRecord } from "../../wire/records.ts";
 import { idempotencyOf } from "../gateway/conditions.ts";
+import { findLastMarker } from "../gateway/key_markers.ts";
 import { startOf } from "../gateway/positions.ts";
 import { partitionOf, Problem, shuttingDown } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
@@ -137,10 +138,12 @@ async function prepare(
       "rejected",
       `the dead letter at offset ${letter.offset} is from "${topic.name}", which is not a topic of this redrive. Add it with "topics" or --topic, or skip the letter with "pyralog group reset ${source.group}.redrive".`,
     );
-  // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite.
+  // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite. In a
+  // topic that erases keys, it may have been erased.
   const hasHeader = (name: string): boolean => letter.headers.some(({ key }) => key === name);
   const canUseCopy =
     !topic.compacts &&
+    !topic.configs.isErasable &&
     (letter.key !== null || letter.value !== null) &&
     !hasHeader(DeadLetterHeader.uncommitted);
   const headers = letter.headers.filter((header) => !isDeadLetterHeader(header));
@@ -148,6 +151,11 @@ async function prepare(
   const original = await originals.get(topic, source);
   const record = original === "gone" ? copy : original;
   if (record === null) return null;
+  // The original of an erased key stays in the log until the next pass.
+  const from = [partitionOf(topic, source.partition), source.offset] as const;
+  const marker =
+    record.key && (await findLastMarker(session, topic, record.key, from, "read_uncommitted"));
+  if (marker !== null) return null;
   // A record can be older than the config that gives its key one partition.
   const partition = partitionOf(
     topic,

@@ -18,7 +18,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file pyralog/v1/pyralog.proto.
  */
 export const file_pyralog_v1_pyralog: GenFile = /*@__PURE__*/
-  fileDesc("ChhweXJhbG9nL3YxL3B5cmFsb2cucHJvdG8SCnB5cmFsb2cudjEi1AEKDlByb2R1Y2VSZXF1ZXN0Eg0KBXRvcGljGAEgASgJEhYKCXBhcnRpdGlvbhgCIAEoBUgAiAEBEiMKB3JlY29yZHMYAyADKAsyEi5weXJhbG9nLnYxLlJlY29yZBIeCgRhY2tzGAQgASgOMhAucHlyYWxvZy52MS5BY2tzEhcKCmlmX3ZlcnNpb24YBSABKAlIAYgBARIgCgVkZWxheRgGIAEoCzIRLnB5cmFsb2cudjEuRGVsYXlCDAoKX3BhcnRpdGlvbkINCgtfaWZfdmVyc2lvbiJzCgVEZWxheRIVCghkZWxheV9tcxgBIAEoA0gAiAEBEi4KCmRlbGl2ZXJfYXQYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KAmlkGAMgASgJSAGIAQFCCwoJX2RlbGF5X21zQgUKA19pZCKUAQoGUmVjb3JkEhAKA2tleRgBIAEoDEgAiAEBEhIKBXZhbHVlGAIgASgMSAGIAQESIwoHaGVhZGVycxgDIAMoCzISLnB5cmFsb2cudjEuSGVhZGVyEi0KCXRpbWVzdGFtcBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBCBgoEX2tleUIICgZfdmFsdWUiMwoGSGVhZGVyEgsKA2tleRgBIAEoCRISCgV2YWx1ZRgCIAEoDEgAiAEBQggKBl92YWx1ZSJsCg9Qcm9kdWNlUmVzcG9uc2USIgoGc3RvcmVkGAEgAygLMhIucHlyYWxvZy52MS5TdG9yZWQSDwoHdmVyc2lvbhgCIAEoCRIkCgdkZWxheWVkGAMgAygLMhMucHlyYWxvZy52MS5EZWxheWVkImsKB0RlbGF5ZWQSCgoCaWQYASABKAkSLgoKZGVsaXZlcl9hdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJAoHcHJvYmxlbRgDIAEoCzITLnB5cmFsb2cudjEuUHJvYmxlbSKAAQoGU3RvcmVkEhEKCXBhcnRpdGlvbhgBIAEoBRIOCgZvZmZzZXQYAiABKAMSLQoJdGltZXN0YW1wGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIkCgdwcm9ibGVtGAQgASgLMhMucHlyYWxvZy52MS5Qcm9ibGVtIvMBCg5Db25zdW1lUmVxdWVzdBINCgV0b3BpYxgBIAEoCRIWCglwYXJ0aXRpb24YAiABKAVIAIgBARIMCgRmcm9tGAMgASgJEg0KBWxpbWl0GAQgASgDEhEKCXVudGlsX2VuZBgFIAEoCBIWCg5yZWFkX2NvbW1pdHRlZBgGIAEoCBIQCgNrZXkYByABKAxIAYgBARIYChByZWFkX3VuY29tbWl0dGVkGAggASgIEhYKDmFjY2VwdF9wYXJ0aWFsGAkgASgIEhgKEGFjY2VwdF91bm9yZGVyZWQYCiABKAhCDAoKX3BhcnRpdGlvbkIGCgRfa2V5In8KD0NvbnN1bWVSZXNwb25zZRIpCgdyZWNvcmRzGAEgAygLMhgucHlyYWxvZy52MS5TdG9yZWRSZWNvcmQSDAoEbmV4dBgCIAEoCRIPCgd2ZXJzaW9uGAMgASgJEg8KB3BhcnRpYWwYBCABKAgSEQoJdW5vcmRlcmVkGAUgASgIIr0BCgxTdG9yZWRSZWNvcmQSEQoJcGFydGl0aW9uGAEgASgFEg4KBm9mZnNldBgCIAEoAxItCgl0aW1lc3RhbXAYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKA2tleRgEIAEoDEgAiAEBEhIKBXZhbHVlGAUgASgMSAGIAQESIwoHaGVhZGVycxgGIAMoCzISLnB5cmFsb2cudjEuSGVhZGVyQgYKBF9rZXlCCAoGX3ZhbHVlIiQKEkdldE1ldGFkYXRhUmVxdWVzdBIOCgZ0b3BpY3MYASADKAkigQEKE0dldE1ldGFkYXRhUmVzcG9uc2USEgoKY2x1c3Rlcl9pZBgBIAEoCRISCgpjb250cm9sbGVyGAIgASgFEh8KBW5vZGVzGAMgAygLMhAucHlyYWxvZy52MS5Ob2RlEiEKBnRvcGljcxgEIAMoCzIRLnB5cmFsb2cudjEuVG9waWMiPgoETm9kZRIMCgRub2RlGAEgASgFEgwKBGhvc3QYAiABKAkSDAoEcG9ydBgDIAEoBRIMCgRyYWNrGAQgASgJIkAKBVRvcGljEgwKBG5hbWUYASABKAkSKQoKcGFydGl0aW9ucxgCIAMoCzIVLnB5cmFsb2cudjEuUGFydGl0aW9uImcKCVBhcnRpdGlvbhIRCglwYXJ0aXRpb24YASABKAUSDgoGbGVhZGVyGAIgASgFEhQKDGxlYWRlcl9lcG9jaBgDIAEoBRIQCghyZXBsaWNhcxgEIAMoBRIPCgdpbl9zeW5jGAUgAygFIk4KB1Byb2JsZW0SDAoEdHlwZRgBIAEoCRIOCgZkZXRhaWwYAiABKAkSEgoKa2Fma2FfY29kZRgDIAEoBRIRCglyZXRyeWFibGUYBCABKAgqSgoEQWNrcxIUChBBQ0tTX1VOU1BFQ0lGSUVEEAASDAoIQUNLU19BTEwQARIPCgtBQ0tTX0xFQURFUhACEg0KCUFDS1NfTk9ORRADMuoBCg5QeXJhbG9nU2VydmljZRJCCgdQcm9kdWNlEhoucHlyYWxvZy52MS5Qcm9kdWNlUmVxdWVzdBobLnB5cmFsb2cudjEuUHJvZHVjZVJlc3BvbnNlEkQKB0NvbnN1bWUSGi5weXJhbG9nLnYxLkNvbnN1bWVSZXF1ZXN0GhsucHlyYWxvZy52MS5Db25zdW1lUmVzcG9uc2UwARJOCgtHZXRNZXRhZGF0YRIeLnB5cmFsb2cudjEuR2V0TWV0YWRhdGFSZXF1ZXN0Gh8ucHlyYWxvZy52MS5HZXRNZXRhZGF0YVJlc3BvbnNlYgZwcm90bzM", [file_google_protobuf_timestamp]);
+  fileDesc("ChhweXJhbG9nL3YxL3B5cmFsb2cucHJvdG8SCnB5cmFsb2cudjEi1AEKDlByb2R1Y2VSZXF1ZXN0Eg0KBXRvcGljGAEgASgJEhYKCXBhcnRpdGlvbhgCIAEoBUgAiAEBEiMKB3JlY29yZHMYAyADKAsyEi5weXJhbG9nLnYxLlJlY29yZBIeCgRhY2tzGAQgASgOMhAucHlyYWxvZy52MS5BY2tzEhcKCmlmX3ZlcnNpb24YBSABKAlIAYgBARIgCgVkZWxheRgGIAEoCzIRLnB5cmFsb2cudjEuRGVsYXlCDAoKX3BhcnRpdGlvbkINCgtfaWZfdmVyc2lvbiJzCgVEZWxheRIVCghkZWxheV9tcxgBIAEoA0gAiAEBEi4KCmRlbGl2ZXJfYXQYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KAmlkGAMgASgJSAGIAQFCCwoJX2RlbGF5X21zQgUKA19pZCKUAQoGUmVjb3JkEhAKA2tleRgBIAEoDEgAiAEBEhIKBXZhbHVlGAIgASgMSAGIAQESIwoHaGVhZGVycxgDIAMoCzISLnB5cmFsb2cudjEuSGVhZGVyEi0KCXRpbWVzdGFtcBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBCBgoEX2tleUIICgZfdmFsdWUiMwoGSGVhZGVyEgsKA2tleRgBIAEoCRISCgV2YWx1ZRgCIAEoDEgAiAEBQggKBl92YWx1ZSJsCg9Qcm9kdWNlUmVzcG9uc2USIgoGc3RvcmVkGAEgAygLMhIucHlyYWxvZy52MS5TdG9yZWQSDwoHdmVyc2lvbhgCIAEoCRIkCgdkZWxheWVkGAMgAygLMhMucHlyYWxvZy52MS5EZWxheWVkImsKB0RlbGF5ZWQSCgoCaWQYASABKAkSLgoKZGVsaXZlcl9hdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJAoHcHJvYmxlbRgDIAEoCzITLnB5cmFsb2cudjEuUHJvYmxlbSKAAQoGU3RvcmVkEhEKCXBhcnRpdGlvbhgBIAEoBRIOCgZvZmZzZXQYAiABKAMSLQoJdGltZXN0YW1wGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIkCgdwcm9ibGVtGAQgASgLMhMucHlyYWxvZy52MS5Qcm9ibGVtIvMBCg5Db25zdW1lUmVxdWVzdBINCgV0b3BpYxgBIAEoCRIWCglwYXJ0aXRpb24YAiABKAVIAIgBARIMCgRmcm9tGAMgASgJEg0KBWxpbWl0GAQgASgDEhEKCXVudGlsX2VuZBgFIAEoCBIWCg5yZWFkX2NvbW1pdHRlZBgGIAEoCBIQCgNrZXkYByABKAxIAYgBARIYChByZWFkX3VuY29tbWl0dGVkGAggASgIEhYKDmFjY2VwdF9wYXJ0aWFsGAkgASgIEhgKEGFjY2VwdF91bm9yZGVyZWQYCiABKAhCDAoKX3BhcnRpdGlvbkIGCgRfa2V5In8KD0NvbnN1bWVSZXNwb25zZRIpCgdyZWNvcmRzGAEgAygLMhgucHlyYWxvZy52MS5TdG9yZWRSZWNvcmQSDAoEbmV4dBgCIAEoCRIPCgd2ZXJzaW9uGAMgASgJEg8KB3BhcnRpYWwYBCABKAgSEQoJdW5vcmRlcmVkGAUgASgIIs0BCgxTdG9yZWRSZWNvcmQSEQoJcGFydGl0aW9uGAEgASgFEg4KBm9mZnNldBgCIAEoAxItCgl0aW1lc3RhbXAYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKA2tleRgEIAEoDEgAiAEBEhIKBXZhbHVlGAUgASgMSAGIAQESIwoHaGVhZGVycxgGIAMoCzISLnB5cmFsb2cudjEuSGVhZGVyEg4KBmVyYXNlZBgHIAEoCEIGCgRfa2V5QggKBl92YWx1ZSIrCgxFcmFzZVJlcXVlc3QSDQoFdG9waWMYASABKAkSDAoEa2V5cxgCIAMoDCInCg1FcmFzZVJlc3BvbnNlEhYKDmNhbmNlbGVkX2NvdW50GAEgASgFIi8KEUdldEVyYXN1cmVSZXF1ZXN0Eg0KBXRvcGljGAEgASgJEgsKA2tleRgCIAEoDCKwAQoSR2V0RXJhc3VyZVJlc3BvbnNlEicKBXN0YXRlGAEgASgOMhgucHlyYWxvZy52MS5FcmFzdXJlU3RhdGUSEQoJd2FpdHNfZm9yGAIgASgJEjAKDHJlcXVlc3RlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLAoIZGVhZGxpbmUYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIiQKEkdldE1ldGFkYXRhUmVxdWVzdBIOCgZ0b3BpY3MYASADKAkigQEKE0dldE1ldGFkYXRhUmVzcG9uc2USEgoKY2x1c3Rlcl9pZBgBIAEoCRISCgpjb250cm9sbGVyGAIgASgFEh8KBW5vZGVzGAMgAygLMhAucHlyYWxvZy52MS5Ob2RlEiEKBnRvcGljcxgEIAMoCzIRLnB5cmFsb2cudjEuVG9waWMiPgoETm9kZRIMCgRub2RlGAEgASgFEgwKBGhvc3QYAiABKAkSDAoEcG9ydBgDIAEoBRIMCgRyYWNrGAQgASgJIkAKBVRvcGljEgwKBG5hbWUYASABKAkSKQoKcGFydGl0aW9ucxgCIAMoCzIVLnB5cmFsb2cudjEuUGFydGl0aW9uImcKCVBhcnRpdGlvbhIRCglwYXJ0aXRpb24YASABKAUSDgoGbGVhZGVyGAIgASgFEhQKDGxlYWRlcl9lcG9jaBgDIAEoBRIQCghyZXBsaWNhcxgEIAMoBRIPCgdpbl9zeW5jGAUgAygFIk4KB1Byb2JsZW0SDAoEdHlwZRgBIAEoCRIOCgZkZXRhaWwYAiABKAkSEgoKa2Fma2FfY29kZRgDIAEoBRIRCglyZXRyeWFibGUYBCABKAgqSgoEQWNrcxIUChBBQ0tTX1VOU1BFQ0lGSUVEEAASDAoIQUNLU19BTEwQARIPCgtBQ0tTX0xFQURFUhACEg0KCUFDS1NfTk9ORRADKpQBCgxFcmFzdXJlU3RhdGUSHQoZRVJBU1VSRV9TVEFURV9VTlNQRUNJRklFRBAAEhYKEkVSQVNVUkVfU1RBVEVfTk9ORRABEhgKFEVSQVNVUkVfU1RBVEVfSElEREVOEAISGQoVRVJBU1VSRV9TVEFURV9SRU1PVkVEEAMSGAoURVJBU1VSRV9TVEFURV9FUkFTRUQQBDL1AgoOUHlyYWxvZ1NlcnZpY2USQgoHUHJvZHVjZRIaLnB5cmFsb2cudjEuUHJvZHVjZVJlcXVlc3QaGy5weXJhbG9nLnYxLlByb2R1Y2VSZXNwb25zZRJECgdDb25zdW1lEhoucHlyYWxvZy52MS5Db25zdW1lUmVxdWVzdBobLnB5cmFsb2cudjEuQ29uc3VtZVJlc3BvbnNlMAESPAoFRXJhc2USGC5weXJhbG9nLnYxLkVyYXNlUmVxdWVzdBoZLnB5cmFsb2cudjEuRXJhc2VSZXNwb25zZRJLCgpHZXRFcmFzdXJlEh0ucHlyYWxvZy52MS5HZXRFcmFzdXJlUmVxdWVzdBoeLnB5cmFsb2cudjEuR2V0RXJhc3VyZVJlc3BvbnNlEk4KC0dldE1ldGFkYXRhEh4ucHlyYWxvZy52MS5HZXRNZXRhZGF0YVJlcXVlc3QaHy5weXJhbG9nLnYxLkdldE1ldGFkYXRhUmVzcG9uc2ViBnByb3RvMw", [file_google_protobuf_timestamp]);
 
 /**
  * @generated from message pyralog.v1.ProduceRequest
@@ -423,6 +423,13 @@ export type StoredRecord = Message<"pyralog.v1.StoredRecord"> & {
    * @generated from field: repeated pyralog.v1.Header headers = 6;
    */
   headers: Header[];
+
+  /**
+   * The record is an erasure marker. Forget the earlier records that its partition had of its key.
+   *
+   * @generated from field: bool erased = 7;
+   */
+  erased: boolean;
 };
 
 /**
@@ -431,6 +438,109 @@ export type StoredRecord = Message<"pyralog.v1.StoredRecord"> & {
  */
 export const StoredRecordSchema: GenMessage<StoredRecord> = /*@__PURE__*/
   messageDesc(file_pyralog_v1_pyralog, 9);
+
+/**
+ * @generated from message pyralog.v1.EraseRequest
+ */
+export type EraseRequest = Message<"pyralog.v1.EraseRequest"> & {
+  /**
+   * @generated from field: string topic = 1;
+   */
+  topic: string;
+
+  /**
+   * From 1 to 1,000 keys.
+   *
+   * @generated from field: repeated bytes keys = 2;
+   */
+  keys: Uint8Array[];
+};
+
+/**
+ * Describes the message pyralog.v1.EraseRequest.
+ * Use `create(EraseRequestSchema)` to create a new message.
+ */
+export const EraseRequestSchema: GenMessage<EraseRequest> = /*@__PURE__*/
+  messageDesc(file_pyralog_v1_pyralog, 10);
+
+/**
+ * @generated from message pyralog.v1.EraseResponse
+ */
+export type EraseResponse = Message<"pyralog.v1.EraseResponse"> & {
+  /**
+   * The waiting records and schedules that this call has canceled.
+   *
+   * @generated from field: int32 canceled_count = 1;
+   */
+  canceledCount: number;
+};
+
+/**
+ * Describes the message pyralog.v1.EraseResponse.
+ * Use `create(EraseResponseSchema)` to create a new message.
+ */
+export const EraseResponseSchema: GenMessage<EraseResponse> = /*@__PURE__*/
+  messageDesc(file_pyralog_v1_pyralog, 11);
+
+/**
+ * @generated from message pyralog.v1.GetErasureRequest
+ */
+export type GetErasureRequest = Message<"pyralog.v1.GetErasureRequest"> & {
+  /**
+   * @generated from field: string topic = 1;
+   */
+  topic: string;
+
+  /**
+   * @generated from field: bytes key = 2;
+   */
+  key: Uint8Array;
+};
+
+/**
+ * Describes the message pyralog.v1.GetErasureRequest.
+ * Use `create(GetErasureRequestSchema)` to create a new message.
+ */
+export const GetErasureRequestSchema: GenMessage<GetErasureRequest> = /*@__PURE__*/
+  messageDesc(file_pyralog_v1_pyralog, 12);
+
+/**
+ * @generated from message pyralog.v1.GetErasureResponse
+ */
+export type GetErasureResponse = Message<"pyralog.v1.GetErasureResponse"> & {
+  /**
+   * @generated from field: pyralog.v1.ErasureState state = 1;
+   */
+  state: ErasureState;
+
+  /**
+   * What must happen before the next state. Empty if nothing is pending.
+   *
+   * @generated from field: string waits_for = 2;
+   */
+  waitsFor: string;
+
+  /**
+   * When the key was erased. Absent if there is no erasure.
+   *
+   * @generated from field: google.protobuf.Timestamp requested_at = 3;
+   */
+  requestedAt?: Timestamp | undefined;
+
+  /**
+   * When the state should be ERASURE_STATE_ERASED.
+   *
+   * @generated from field: google.protobuf.Timestamp deadline = 4;
+   */
+  deadline?: Timestamp | undefined;
+};
+
+/**
+ * Describes the message pyralog.v1.GetErasureResponse.
+ * Use `create(GetErasureResponseSchema)` to create a new message.
+ */
+export const GetErasureResponseSchema: GenMessage<GetErasureResponse> = /*@__PURE__*/
+  messageDesc(file_pyralog_v1_pyralog, 13);
 
 /**
  * @generated from message pyralog.v1.GetMetadataRequest
@@ -449,7 +559,7 @@ export type GetMetadataRequest = Message<"pyralog.v1.GetMetadataRequest"> & {
  * Use `create(GetMetadataRequestSchema)` to create a new message.
  */
 export const GetMetadataRequestSchema: GenMessage<GetMetadataRequest> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 10);
+  messageDesc(file_pyralog_v1_pyralog, 14);
 
 /**
  * @generated from message pyralog.v1.GetMetadataResponse
@@ -483,7 +593,7 @@ export type GetMetadataResponse = Message<"pyralog.v1.GetMetadataResponse"> & {
  * Use `create(GetMetadataResponseSchema)` to create a new message.
  */
 export const GetMetadataResponseSchema: GenMessage<GetMetadataResponse> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 11);
+  messageDesc(file_pyralog_v1_pyralog, 15);
 
 /**
  * @generated from message pyralog.v1.Node
@@ -517,7 +627,7 @@ export type Node = Message<"pyralog.v1.Node"> & {
  * Use `create(NodeSchema)` to create a new message.
  */
 export const NodeSchema: GenMessage<Node> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 12);
+  messageDesc(file_pyralog_v1_pyralog, 16);
 
 /**
  * @generated from message pyralog.v1.Topic
@@ -539,7 +649,7 @@ export type Topic = Message<"pyralog.v1.Topic"> & {
  * Use `create(TopicSchema)` to create a new message.
  */
 export const TopicSchema: GenMessage<Topic> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 13);
+  messageDesc(file_pyralog_v1_pyralog, 17);
 
 /**
  * @generated from message pyralog.v1.Partition
@@ -578,7 +688,7 @@ export type Partition = Message<"pyralog.v1.Partition"> & {
  * Use `create(PartitionSchema)` to create a new message.
  */
 export const PartitionSchema: GenMessage<Partition> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 14);
+  messageDesc(file_pyralog_v1_pyralog, 18);
 
 /**
  * @generated from message pyralog.v1.Problem
@@ -618,7 +728,7 @@ export type Problem = Message<"pyralog.v1.Problem"> & {
  * Use `create(ProblemSchema)` to create a new message.
  */
 export const ProblemSchema: GenMessage<Problem> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 15);
+  messageDesc(file_pyralog_v1_pyralog, 19);
 
 /**
  * @generated from enum pyralog.v1.Acks
@@ -665,6 +775,55 @@ export const AcksSchema: GenEnum<Acks> = /*@__PURE__*/
   enumDesc(file_pyralog_v1_pyralog, 0);
 
 /**
+ * @generated from enum pyralog.v1.ErasureState
+ */
+export const ErasureState = {
+  /**
+   * @generated from enum value: ERASURE_STATE_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED: 0,
+
+  /**
+   * The key is not erased.
+   *
+   * @generated from enum value: ERASURE_STATE_NONE = 1;
+   */
+  NONE: 1,
+
+  /**
+   * Reads of the key no longer return its records, but a replay of the topic still can.
+   *
+   * @generated from enum value: ERASURE_STATE_HIDDEN = 2;
+   */
+  HIDDEN: 2,
+
+  /**
+   * No read or replay returns the records, but files or the bucket can still have them.
+   *
+   * @generated from enum value: ERASURE_STATE_REMOVED = 3;
+   */
+  REMOVED: 3,
+
+  /**
+   * No node's files and no object in the bucket have the records.
+   *
+   * @generated from enum value: ERASURE_STATE_ERASED = 4;
+   */
+  ERASED: 4,
+} as const;
+
+/**
+ * @generated from enum pyralog.v1.ErasureState
+ */
+export type ErasureState = (typeof ErasureState)[keyof typeof ErasureState] | UnknownEnum;
+
+/**
+ * Describes the enum pyralog.v1.ErasureState.
+ */
+export const ErasureStateSchema: GenEnum<ErasureState> = /*@__PURE__*/
+  enumDesc(file_pyralog_v1_pyralog, 1);
+
+/**
  * @generated from service pyralog.v1.PyralogService
  */
 export const PyralogService: GenService<{
@@ -687,6 +846,28 @@ export const PyralogService: GenService<{
     methodKind: "server_streaming";
     input: typeof ConsumeRequestSchema;
     output: typeof ConsumeResponseSchema;
+  },
+  /**
+   * Erases keys in a topic that has pyralog.key.erasure=true, and cancels their waiting records and
+   * schedules. It responds once reads of the keys no longer return their records. It needs the
+   * permissions Write and Delete, and accepts the metadata key `idempotency-key`.
+   *
+   * @generated from rpc pyralog.v1.PyralogService.Erase
+   */
+  erase: {
+    methodKind: "unary";
+    input: typeof EraseRequestSchema;
+    output: typeof EraseResponseSchema;
+  },
+  /**
+   * Says how far the last erasure of a key has come. It needs the permission Read or Delete.
+   *
+   * @generated from rpc pyralog.v1.PyralogService.GetErasure
+   */
+  getErasure: {
+    methodKind: "unary";
+    input: typeof GetErasureRequestSchema;
+    output: typeof GetErasureResponseSchema;
   },
   /**
    * Returns the nodes, topics and partition leaders.

@@ -24,6 +24,7 @@ import { conditionsOf } from "../gateway/conditions.ts";
 import { confirmTopicTag, positionsFrom, type Selection } from "../gateway/positions.ts";
 import { Problem, problemOf } from "../gateway/problems.ts";
 import { Subscription } from "../records/subscription.ts";
+import { erase, getErasure } from "./erasure_methods.ts";
 import { errorOf } from "./errors.ts";
 import {
   Acks,
@@ -31,6 +32,8 @@ import {
   ConsumeRequestSchema,
   type ConsumeResponse,
   ConsumeResponseSchema,
+  EraseRequestSchema,
+  GetErasureRequestSchema,
   type GetMetadataRequest,
   GetMetadataRequestSchema,
   type GetMetadataResponse,
@@ -113,6 +116,14 @@ export const service: ServiceImpl<typeof PyralogService> = {
       rethrow(error);
     }
   },
+  erase(_, context) {
+    const { session, disableTimeout } = begin(context);
+    disableTimeout();
+    const request = requestOf(context, EraseRequestSchema);
+    return erase(session, request, context.requestHeader).catch(rethrow);
+  },
+  getErasure: (_, context) =>
+    getErasure(begin(context).session, requestOf(context, GetErasureRequestSchema)).catch(rethrow),
   getMetadata: (_, context) =>
     metadata(begin(context).session, requestOf(context, GetMetadataRequestSchema)).catch(rethrow),
 };

@@ -121,6 +121,7 @@ function addTopicDataCommands(parent: Command): void {
   trim.action(async (name: string) =>
     (await import("../topic.ts")).trim(globals(trim), format(trim), name, trim.opts()),
   );
+  addErasure(parent);
   const remove = parent
     .command("delete")
     .alias("rm")
@@ -131,6 +132,33 @@ function addTopicDataCommands(parent: Command): void {
     .option(...yes);
   remove.action(async (names: readonly string[]) =>
     (await import("../topic.ts")).remove(globals(remove), names, remove.opts()),
+  );
+}
+
+function addErasure(parent: Command): void {
+  const erase = parent
+    .command("erase")
+    .description("erase the records of keys for good")
+    .argument("<topic>")
+    .addOption(repeatable("-k, --key <key>", "a key to erase (repeatable)"))
+    .addOption(repeatable("--key-base64 <key>", "a binary key to erase (repeatable)"))
+    .option(...yes);
+  examples(
+    erase,
+    "pyralog topic config ledger --set pyralog.key.erasure=true",
+    "pyralog topic erase ledger --key customer-42",
+  );
+  erase.action(async (name: string) =>
+    (await import("../erase.ts")).erase(globals(erase), name, erase.opts()),
+  );
+  const erasure = parent
+    .command("erasure")
+    .description("show how far the erasure of a key has come")
+    .argument("<topic>")
+    .addOption(repeatable("-k, --key <key>", "the key"))
+    .addOption(repeatable("--key-base64 <key>", "a binary key"));
+  erasure.action(async (name: string) =>
+    (await import("../erase.ts")).describe(globals(erasure), format(erasure), name, erasure.opts()),
   );
 }
 

@@ -297,11 +297,14 @@ export class Attempt implements Received<unknown> {
   }
 }
 
+/** Only a consumer group has `onErased`, because a queue's topic cannot erase keys. */
+type RunnerOptions = WorkerOptions & { readonly onErased?: Handler<null> | undefined };
+
 export class HandlerRunner {
   readonly #group: string;
   readonly #codec: ValueCodec;
   readonly #handler: Handler<unknown>;
-  readonly #options: WorkerOptions;
+  readonly #options: RunnerOptions;
   /** The async context of the call that started the worker. */
   readonly #origin = new AsyncResource("pyralog-client");
   readonly #overdue = new WeakMap<Attempt, Promise<void>>();
@@ -310,7 +313,7 @@ export class HandlerRunner {
     group: string,
     codec: ValueCodec,
     handler: (record: never) => unknown,
-    options: WorkerOptions,
+    options: RunnerOptions,
   ) {
     this.#group = group;
     this.#codec = codec;
@@ -355,6 +358,7 @@ export class HandlerRunner {
   }
 
   #start(attempt: Attempt): Promise<unknown> | null {
+    if (attempt.raw.erased) return this.#forget(attempt);
     try {
       const value = this.#codec.decode(attempt.raw);
       if (value instanceof Promise) return value.then((each) => this.#handle(attempt, each));
@@ -364,6 +368,11 @@ export class HandlerRunner {
     } catch (reason) {
       return Promise.reject(reason);
     }
+  }
+
+  async #forget(attempt: Attempt): Promise<unknown> {
+    const onErased = this.#options.onErased as Handler<unknown> | undefined; // proof: the value is null
+    return onErased && inSpan(this.#group, attempt, onErased);
   }
 
   #handle(attempt: Attempt, value: unknown): unknown {

@@ -157,6 +157,11 @@ export class Delays {
     return this.#atLeader(topic, (node) => describeDelays(node, topic));
   }
 
+  /** Runs `use` against the leader of the topic's waiting records. @internal */
+  atLeader<T>(topic: string, use: (node: Connection) => Promise<T>): Promise<T> {
+    return this.#atLeader(topic, use);
+  }
+
   async #atLeader<T>(
     topic: string,
     use: (node: Connection) => Promise<T>,

@@ -14,6 +14,7 @@ import {
   canRetry,
   retryDelayOf,
   describeCause,
+  type Handler,
   type HandlerRunner,
   RecordError,
   sliceMs,
@@ -49,6 +50,12 @@ export interface ConsumeOptions extends WorkerOptions, Pick<ConsumerOptions, "is
   readonly untilEnd?: boolean;
   /** For the CLI: each attempt covers up to this many records, at least 1, in its `batch`. @internal */
   readonly batchRecordsMax?: () => number;
+  /**
+   * Gets each erasure marker in place of the handler, and is retried like the handler. Delete what you have
+   * kept of the key's earlier records in the marker's partition. A marker never becomes a dead letter, so
+   * the consumer stops after the last attempt. By default, markers are skipped.
+   */
+  readonly onErased?: Handler<null> | undefined;
   /** Gets the partitions that the member has gained. Their handlers start once it has resolved. */
   readonly onAssigned?: ((partitions: readonly PartitionId[]) => unknown) | undefined;
   /**
@@ -310,7 +317,7 @@ export class PartitionWorker {
       const delayMs = exponentialBackoffMs(backoffMs, this.#failureCount - 1, maxBackoffMs);
       return this.#pause(retryDelayOf(error) ?? delayMs);
     }
-    if (deadLetters === null) throw error;
+    if (deadLetters === null || record?.erased) throw error;
     do {
       try {
         await deadLetters.write(error, record);

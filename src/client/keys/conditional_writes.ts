@@ -1,8 +1,10 @@
-// Sends the records that depend on the version of their key (ADR 237).
+// Sends the records that depend on the version of their key (ADR 237), and erasure markers (ADR 420).
 //
 // They do not go through the producer, whose batches in flight would all fail with one conflict. Each
 // partition has a lane with its own producer ID and one batch in flight, which concurrent writes of
 // different keys share. The leader stores all of a batch or nothing, and names the writes that are at fault.
+//
+// Markers have lanes of their own. A marker that was stored twice would erase the records in between.
 //
 // Invariant: once an attempt may have been stored, the lane sends exactly that batch until the leader
 // has recognized it, or has reported a conflict, which no earlier attempt can have passed.
@@ -15,10 +17,11 @@ import { noTopicId, partitionIndex } from "../../base/ids.ts";
 import { formatVersion, type KeyVersion, parseVersion } from "../../contracts/operations/keys.ts";
 import { extensionsLevel } from "../../contracts/operations/features.ts";
 import { apis } from "../../wire/apis.ts";
+import { buildErasureBatch } from "../../wire/erasure_markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { digestOfKey } from "../../wire/record_keys.ts";
 import { requestOwnRules } from "../../wire/record_validation.ts";
-import { buildBatch, type NewRecord } from "../../wire/records.ts";
+import { type BatchOptions, buildBatch, type NewRecord } from "../../wire/records.ts";
 import { activeNow } from "../network/clock.ts";
 import {
   ConflictError,
@@ -46,7 +49,9 @@ export interface Versioned extends Delivered {
 
 interface Write {
   readonly record: NewRecord;
-  readonly version: KeyVersion;
+  readonly keyDigest: number;
+  /** Null for an erasure marker. */
+  readonly version: KeyVersion | null;
   readonly deadline: number;
   /** How often the leader could not decide. */
   undecidedCount: number;
@@ -75,7 +80,22 @@ export class ConditionalWrites {
     if (record.key === null) throw new UsageError("send: ifVersion needs a key");
     const version = parseVersion(ifVersion, digestOfKey(record.key));
     if (typeof version === "string") throw new UsageError(`send: ifVersion: ${version}`);
-    const sent = this.#laneOf(given, record.key, version).then((lane) => lane.add(record, version));
+    const lane = this.#laneOf(given, record.key, version);
+    return this.#track(lane.then((each) => each.add(record, version.keyDigest, version)));
+  }
+
+  /** Stores an erasure marker at most once, and returns its offset. @throws the errors of `Producer.send`. */
+  async sendMarker(id: PartitionId, key: Uint8Array): Promise<number> {
+    if (this.#isClosed) throw new UsageError("the client is closed");
+    const lane = this.#lanes.getOrInsertComputed(
+      `${keyOf(id)} markers`,
+      () => new Lane(this.#network, id),
+    );
+    const marker = { key, value: null, timestamp: Date.now() };
+    return (await this.#track(lane.add(marker, digestOfKey(key), null))).offset;
+  }
+
+  #track(sent: Promise<Versioned>): Promise<Versioned> {
     const forget = (): boolean => this.#pending.delete(sent);
     this.#pending.add(sent);
     sent.then(forget, forget);
@@ -120,10 +140,10 @@ class Lane {
     this.#id = id;
   }
 
-  add(record: NewRecord, version: KeyVersion): Promise<Versioned> {
+  add(record: NewRecord, keyDigest: number, version: KeyVersion | null): Promise<Versioned> {
     const deadline = activeNow() + defaultDeliveryTimeoutMs;
     return new Promise((resolve, reject) =>
-      this.#enqueue({ record, version, deadline, undecidedCount: 0, resolve, reject }),
+      this.#enqueue({ record, keyDigest, version, deadline, undecidedCount: 0, resolve, reject }),
     );
   }
 
@@ -145,10 +165,10 @@ class Lane {
     const taken = new Map<number, Write>();
     let bytes = 0;
     this.#waiting = this.#waiting.filter((write) => {
-      if (taken.size === batchWritesMax || taken.has(write.version.keyDigest)) return true;
+      if (taken.size === batchWritesMax || taken.has(write.keyDigest)) return true;
       bytes += recordBytes(write.record);
       if (taken.size > 0 && bytes > batchBytesTarget) return true;
-      taken.set(write.version.keyDigest, write);
+      taken.set(write.keyDigest, write);
       return false;
     });
     return [...taken.values()];
@@ -182,7 +202,7 @@ class Lane {
     for (const [i, { record, version, resolve }] of writes.entries()) {
       const offset = baseOffset + i;
       const timestamp = logAppendTimeMs >= 0 ? logAppendTimeMs : record.timestamp;
-      const next = formatVersion({ ...version, ...keyedLog, position: offset + 1 });
+      const next = version ? formatVersion({ ...version, ...keyedLog, position: offset + 1 }) : "";
       resolve({ ...this.#id, offset, timestamp, version: next });
     }
   }
@@ -260,10 +280,7 @@ class Lane {
       throw new UsageError(
         `send: ${connection.address} ignores ifVersion; use Pyralog 0.10.0 or later`,
       );
-    const records = buildBatch(
-      writes.map(({ record }) => record),
-      { ...this.#identity, baseSequence: this.#sequence },
-    );
+    const records = batchOf(writes, { ...this.#identity, baseSequence: this.#sequence });
     requestOwnRules(records);
     const wasInDoubt = attempt.isInDoubt;
     attempt.isInDoubt = true;
@@ -281,13 +298,23 @@ class Lane {
             partitions: [{ index: partitionIndex(partition), records }],
           },
         ],
-        conditions: writes.map(({ version }, batchIndex) => ({ entry: 0, batchIndex, version })),
+        conditions: writes.flatMap(({ version }, batchIndex) =>
+          version === null ? [] : [{ entry: 0, batchIndex, version }],
+        ),
       },
     );
     const result = elementAt(elementAt(topics, 0).partitions, 0);
     attempt.isInDoubt = wasInDoubt;
     return result;
   }
+}
+
+function batchOf(writes: readonly Write[], producer: BatchOptions): Uint8Array {
+  const records = writes.map(({ record }) => record);
+  const { version, record } = elementAt(writes, 0);
+  if (version !== null) return buildBatch(records, producer);
+  const keys = records.flatMap(({ key }) => key ?? []);
+  return buildErasureBatch(keys, record.timestamp, producer);
 }
 
 /** The leader has forgotten the lane's producer ID, or has another idea of its sequence. */

@@ -28,6 +28,11 @@ export interface KeyHistory<T> {
   readonly isPartial: boolean;
   /** Whether the topic is keyed, and has the records in several partitions whose order is unknown. */
   readonly isUnordered: boolean;
+  /**
+   * Whether the key was erased, so that `records` has only what was written since. It is false if a read
+   * with `last` has found that many later records.
+   */
+  readonly wasErased: boolean;
 }
 
 /** @throws PartialHistoryError, UnorderedHistoryError, and RecordError if a value cannot be decoded. */
@@ -73,5 +78,5 @@ export async function readKey<T>(
   const version = formatVersion({ ...log, position: next, keyDigest: digestOfKey(bytes) });
   // The topic can become keyed before the version is used.
   const suffix = isPartial && !acceptPartial ? partialVersionSuffix : "";
-  return { records, version: version + suffix, isPartial, isUnordered };
+  return { records, version: version + suffix, isPartial, isUnordered, wasErased: log.wasErased };
 }

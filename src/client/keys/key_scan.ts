@@ -3,7 +3,7 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
-import { elementAt } from "../../base/arrays.ts";
+import { elementAt, noBytes, viewOf } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type TopicId, topicId as asTopicId } from "../../base/ids.ts";
 import { parseKeyBoundaries, readGenerationOf } from "../../contracts/operations/key_boundaries.ts";
@@ -15,6 +15,8 @@ import {
 } from "../../contracts/operations/key_history.ts";
 import { fetchKeyLastMax } from "../../contracts/operations/keys.ts";
 import { apis } from "../../wire/apis.ts";
+import { batchBytes, batchHeaderBytes } from "../../wire/batch.ts";
+import { isErasureBatch } from "../../wire/erasure_markers.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { BatchFilter } from "../../wire/markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
@@ -43,6 +45,8 @@ export interface ScannedKey {
   readonly isPartial: boolean;
   readonly isUnordered: boolean;
   readonly isKeyed: boolean;
+  /** Whether the wanted records reach back to an erasure. */
+  readonly wasErased: boolean;
 }
 
 /** What one request reads on the node. */
@@ -106,7 +110,8 @@ export async function scanKey(
       ...options,
       last,
     });
-    const { records, start } = done.resultOf(key);
+    const { records, start, isErased } = done.resultOf(key);
+    if (isErased) return done;
     // Some of the index's last entries were of aborted or compacted records.
     return start > 0 && records.length < (options.last ?? 0) ? scan(partition, 16 * last) : done;
   };
@@ -136,27 +141,34 @@ export async function scanKey(
     const { records: merged, isUnordered } = mergeKeyRecords(lists, path);
     const { last = Infinity } = options;
     const records = merged.slice(-last);
+    const erased = all.filter((each) => each.resultOf(key).isErased);
+    // The key's own partition gets its marker last, and has none if it was added after the erasure.
+    const isUnfinished =
+      !erased.includes(own) && growths.length === 0 && own.resultOf(key).records.length > 0;
+    const wasErased = erased.length > 0 && !isUnfinished && merged.length < last;
+    // What a partition has lost before a marker would be erased anyway.
     const isPartial = all.some(
       (each) =>
-        (each.isTrimmed && needsOldest(each.source.partition, path, last, records)) ||
-        (each.keyHistory?.isCompacted === true && needsSuperseded(last)),
+        !erased.includes(each) &&
+        ((each.isTrimmed && needsOldest(each.source.partition, path, last, records)) ||
+          (each.keyHistory?.isCompacted === true && needsSuperseded(last))),
     );
     const next = own.source.position;
-    return {
-      records,
-      partition,
-      next,
-      topicId,
-      leaderEpoch,
-      generation,
-      isPartial,
-      isUnordered,
-      isKeyed,
-    };
+    const log = { partition, next, topicId, leaderEpoch, generation, isKeyed };
+    return { ...log, records, isPartial, isUnordered, wasErased };
   } catch (error) {
     if (error instanceof TopicReplaced) return scanKey(network, name, key, options);
     throw error;
   }
+}
+
+interface KeyResult {
+  /** Those after the key's last erasure marker. */
+  records: ScannedKey["records"][number][];
+  /** The leader has left out the records below this offset. */
+  start: number;
+  /** The scan has met a marker. */
+  isErased: boolean;
 }
 
 class PartitionScan {
@@ -169,11 +181,8 @@ class PartitionScan {
   leaderEpoch = -1;
   readonly #network: Network;
   readonly #keys: readonly Uint8Array[];
-  /** By `textOf` the key. The leader has left out records below `start`. */
-  readonly #results = new Map<
-    string,
-    { readonly records: ScannedKey["records"][number][]; start: number }
-  >();
+  /** By `textOf` the key. */
+  readonly #results = new Map<string, KeyResult>();
   #last: number;
 
   constructor(network: Network, id: ScannedPartition, keys: readonly Uint8Array[], last: number) {
@@ -182,11 +191,12 @@ class PartitionScan {
     this.source.position = 0;
     this.#keys = keys;
     this.#last = last;
-    for (const key of keys) this.#results.set(textOf(key), { records: [], start: 0 });
+    for (const key of keys)
+      this.#results.set(textOf(key), { records: [], start: 0, isErased: false });
   }
 
-  resultOf(key: Uint8Array) {
-    return this.#results.get(textOf(key)) ?? { records: [], start: 0 };
+  resultOf(key: Uint8Array): KeyResult {
+    return this.#results.get(textOf(key)) ?? { records: [], start: 0, isErased: false };
   }
 
   /** Reads up to the end that the partition has at the first response. */
@@ -199,8 +209,11 @@ class PartitionScan {
       for (const batch of source.batches.splice(0))
         for (const record of recordsOf(batch, only)) {
           const result = record.key === null ? undefined : this.#results.get(textOf(record.key));
-          if (result !== undefined && record.offset >= result.start)
-            result.records.push({ ...detach(record), partition: source.partition });
+          if (result === undefined || record.offset < result.start) continue;
+          if (record.erased) {
+            result.records = [];
+            result.isErased = true;
+          } else result.records.push({ ...detach(record), partition: source.partition });
         }
     }
     return this;
@@ -229,6 +242,9 @@ class PartitionScan {
     check(errorCode, subject);
     if (result !== undefined && result.lastStableOffset >= 0) {
       source.end ??= result.lastStableOffset;
+      // If the key has been erased since the first response, the leader skips to a marker after that end.
+      if (result.lastStableOffset > source.end && hasMarker(result.records))
+        source.end = result.lastStableOffset;
       // A later response would count from a later end.
       this.#last = 0;
       for (const [i, start] of response.keyStarts.entries())
@@ -244,6 +260,16 @@ class PartitionScan {
     if (source.position === position && !source.hasEnded)
       throw new KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, subject);
   }
+}
+
+/** The last batch of a response can be incomplete. */
+function hasMarker(records: Uint8Array | null): boolean {
+  const view = viewOf(records ?? noBytes);
+  for (let at = 0; at + batchHeaderBytes <= view.byteLength;) {
+    if (isErasureBatch(view, at)) return true;
+    at += Math.max(batchHeaderBytes, batchBytes(view, at));
+  }
+  return false;
 }
 
 function textOf(key: Uint8Array): string {

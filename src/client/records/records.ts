@@ -53,9 +53,14 @@ export interface ConsumedRecord {
   readonly key: Uint8Array | null;
   readonly value: Uint8Array | null;
   readonly headers: readonly RecordHeader[];
+  /**
+   * Only an erasure marker has this field. Forget the earlier records that its partition had of its key. A
+   * marker that is sent again is an ordinary record, and erases nothing.
+   */
+  readonly erased?: true;
 }
 
-/** A consumed record that is sent again also has an `offset`. */
+/** A consumed record that is sent again also has an `offset`, and can have `erased`. */
 const recordFields = new Set(["topic", "key", "value", "headers", "partition", "timestamp"]);
 const encoder = new TextEncoder();
 /** For a short string, each is at least three times as fast as the other on its runtime. */
@@ -92,7 +97,7 @@ export function newRecord(record: OutgoingRecord): NewRecord {
   if (typeof record !== "object" || record === null)
     throw invalid("fields", "in an object", record);
   for (const name in record)
-    if (!recordFields.has(name) && name !== "offset")
+    if (!recordFields.has(name) && name !== "offset" && name !== "erased")
       throw unknownOption("send", name, [...recordFields]);
   const { topic, partition, headers } = record;
   if (typeof topic !== "string") throw invalid("topic", "a string", topic);

@@ -73,6 +73,7 @@ function contentsOf(record: LogRecord) {
     key: stored(record.key),
     value: stored(record.value),
     headers: record.headers.map(({ key, value }) => ({ key, value: stored(value) })),
+    erased: record.erased,
   };
 }
 

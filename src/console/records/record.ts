@@ -21,6 +21,8 @@ export interface LogRecord {
   readonly key: Payload;
   readonly value: Payload;
   readonly headers: readonly { readonly key: string; readonly value: Payload }[];
+  /** The record is an erasure marker. */
+  readonly erased: boolean;
   /** The record as the API returned it. */
   readonly line: string;
 }
@@ -65,6 +67,7 @@ export function parseRecord(line: string): LogRecord {
       key: header.key,
       value: payloadOf(header.value, header.valueBase64),
     })),
+    erased: view.erased === true,
     line,
   };
 }

@@ -121,7 +121,8 @@ function Results({ progress, onOpen }: { progress: ScanProgress; onOpen: (id: st
           kind: "mono",
           minWidth: 260,
           sortBy: (row) => row.value.text,
-          cell: (row) => <Preview payload={row.value} />,
+          cell: (row) =>
+            row.erased ? <Badge tone="warn">key erased</Badge> : <Preview payload={row.value} />,
         },
       ]}
     />

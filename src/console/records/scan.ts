@@ -246,6 +246,7 @@ export class Scan {
     const stamped = merge(matches, 1).map((record) => ({
       record,
       offset: record.offset,
+      erased: record.erased,
       timestamp: Date.parse(record.timestamp ?? "") || 0,
     }));
     const lists = Map.groupBy(stamped, ({ record }) => record.partition);

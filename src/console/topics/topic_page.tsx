@@ -20,6 +20,7 @@ import { PartitionsTab } from "./partitions_tab.tsx";
 import { IncompleteNote, TopicFigure, TopicStatus } from "./stats.tsx";
 import { strategyLabel } from "./strategies.ts";
 import { DelayedTab } from "./delayed_tab.tsx";
+import { ErasureTab } from "./erasure_tab.tsx";
 import { DelaysNotice } from "./delays_notice.tsx";
 
 const tabs = [
@@ -29,6 +30,7 @@ const tabs = [
   "Partitions",
   "Placement",
   "Consumers",
+  "Erasure",
   "Configuration",
 ];
 
@@ -139,7 +141,7 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       {!summary.internal && <DelaysNotice topic={topic} hasLink={tab !== "delayed"} />}
       <Tabs
         base={href("topics", topic)}
-        names={tabs.filter((name) => name !== "Delayed" || !summary.internal)}
+        names={tabs.filter((name) => !(summary.internal && ["Delayed", "Erasure"].includes(name)))}
         current={tab}
       />
       {tab === "records" && (
@@ -150,6 +152,7 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       {tab === "partitions" && <PartitionsTab {...shared} partitions={partitions} />}
       {tab === "placement" && <PlacementTab {...shared} partitions={partitions} />}
       {tab === "consumers" && <ConsumersTab topic={topic} />}
+      {tab === "erasure" && <ErasureTab topic={topic} />}
       {tab === "configuration" && <ConfigTab topic={topic} />}
     </Page>
   );

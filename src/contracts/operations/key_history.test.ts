@@ -81,3 +81,14 @@ test("key history: the last records are partial if another partition may have lo
   expect(needsOldest(4, toNewPartition, 1, found(1))).toBe(true);
   expect(needsOldest(0, pathOf(9, [2, 3, 4]), 2, found(1, 1))).toBe(true);
 });
+
+test("key history: the markers of an erasure come first, and leave the order known", () => {
+  const marker = { offset: 0, timestamp: 500, erased: true };
+  const lists = new Map([
+    [0, [marker]],
+    [4, [marker, { offset: 1, timestamp: 7, erased: false }]],
+  ]);
+  const { records, isUnordered } = mergeKeyRecords(lists, toNewPartition);
+  expect([records.map(({ timestamp }) => timestamp), isUnordered]).toEqual([[500, 500, 7], false]);
+  expect(mergeKeyRecords(lists, toNewPartition, (each) => each === 0).records).toHaveLength(2);
+});

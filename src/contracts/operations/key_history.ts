@@ -51,6 +51,8 @@ export function keyPathOf(
 interface Stamped {
   readonly offset: number;
   readonly timestamp: number;
+  /** The record is an erasure marker. */
+  readonly erased?: boolean | undefined;
 }
 
 export interface MergedKey<Each> {
@@ -63,6 +65,9 @@ export interface MergedKey<Each> {
 /**
  * Merges a key's records, which `lists` has by partition, in offset order. A partition that `hasMore` has
  * unread records, so the result ends where one of those could come next.
+ *
+ * An erasure has a marker in every partition, which says nothing about the order of the key's records. The
+ * markers that begin the lists come first, so that a reader that starts over at a marker loses no record.
  */
 export function mergeKeyRecords<Each extends Stamped>(
   lists: ReadonlyMap<number, readonly Each[]>,
@@ -72,6 +77,14 @@ export function mergeKeyRecords<Each extends Stamped>(
   const filled = new Map([...lists].filter(([, list]) => list.length > 0));
   if (lists.keys().some((partition) => !filled.has(partition) && hasMore(partition)))
     return { records: [], isUnordered: false };
+  const markers = [...filled.values()].flatMap(([first]) => (first?.erased ? [first] : []));
+  if (markers.length > 0) {
+    const later = new Map(lists);
+    for (const [partition, list] of filled)
+      if (list[0]?.erased) later.set(partition, list.slice(1));
+    const { records, isUnordered } = mergeKeyRecords(later, { home, moves, boundaries }, hasMore);
+    return { records: [...markers, ...records], isUnordered };
+  }
   if (moves === null || filled.size <= 1)
     return { records: mergeByTime(filled, home, hasMore), isUnordered: false };
   const order =

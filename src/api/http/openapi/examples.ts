@@ -44,6 +44,7 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   rejectJobs: { key: "customer-7", reason: "the account is closed" },
   createJobLink: { id: "report-7" },
   cancelDelayedByKey: { key: "customer-7" },
+  eraseKeys: { keys: ["customer-7"] },
   retryWaitingJobs: { topic: "orders" },
   redriveDeadLetters: { topics: ["orders"], maxRecords: 100 },
   createAcls: {
@@ -71,6 +72,7 @@ export const bodyExamples: Readonly<Record<string, object>> = {
 /** Query parameters, by operation ID. Swagger UI fills them in. */
 export const queryExamples: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   consume: { key: "user-1" },
+  getErasure: { key: "customer-7" },
   sendJob: { id: "report-7", priority: 2 },
 };
 

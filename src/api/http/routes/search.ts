@@ -1,6 +1,7 @@
 // The route that searches a topic. It is a POST, because search terms do not belong in the access
 // logs of proxies, and the ranges of a large topic do not fit in a URL.
 
+import { findLastMarker } from "../../gateway/key_markers.ts";
 import { pathOf } from "../../gateway/key_order.ts";
 import { KeyRead, lastCountOf } from "../../gateway/key_reads.ts";
 import { type Static, Type } from "@sinclair/typebox";
@@ -206,6 +207,7 @@ async function planLookup(
   const used = partitioner ?? (topic.wasAlwaysKeyed && !hasSchema ? "murmur2" : "any");
   const isLookup = key !== undefined && partition === undefined && used !== "any";
   return {
+    hasSchema,
     partitioner: used,
     keyed: isLookup ? partitionsFor(key, used, topic) : [],
     decodedKeys: isDecoded ? decodedFormsOf(text) : undefined,
@@ -254,6 +256,24 @@ async function resolveRanges(
   return { ranges, blocked, isPartial, isUnordered: isLastUnordered };
 }
 
+/** Leaves out what precedes the key's last erasure marker in each partition. */
+async function skipErased(
+  session: Session,
+  topic: Topic,
+  key: Uint8Array,
+  ranges: OffsetRange[],
+  { isolation }: SearchRequest,
+): Promise<OffsetRange[]> {
+  if (!topic.configs.isErasable) return ranges;
+  const rest: OffsetRange[] = [];
+  for (const { partition, start, end } of ranges) {
+    const from = [partitionOf(topic, partition), start] as const;
+    const marker = start < end ? await findLastMarker(session, topic, key, from, isolation) : null;
+    rest.push({ partition, start: Math.min(marker ?? start, Math.max(start, end)), end });
+  }
+  return rest;
+}
+
 function keyPathView(topic: Topic, key: Uint8Array) {
   const { home, moves, boundaries } = pathOf(topic, key);
   return {
@@ -268,7 +288,12 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   const { text, headers, expression, keyFormat, valueFormat, isolation } = body;
   const topic = session.topic(name);
   const key = keyOf(body);
-  const { partitioner, keyed, decodedKeys } = await planLookup(session, topic, key, body);
+  const { hasSchema, partitioner, keyed, decodedKeys } = await planLookup(
+    session,
+    topic,
+    key,
+    body,
+  );
   // With a schema, the text does not determine the stored bytes.
   const storedKey = decodedKeys === undefined ? key : undefined;
   const [first, ...otherPartitions] = keyed;
@@ -299,7 +324,9 @@ async function search(session: Session, name: string, body: SearchRequest, signa
     throw new Problem("validation", 'ranges is malformed. Send the "next" value of a response.', {
       pointer: "/ranges",
     });
-  const result = new Search(session, topic, ranges, {
+  const shown =
+    key === undefined || hasSchema ? ranges : await skipErased(session, topic, key, ranges, body);
+  const result = new Search(session, topic, shown, {
     filter: { key, decodedKeys, text, headers, expression },
     formats: { keyFormat, valueFormat },
     isolation,
