@@ -10,12 +10,10 @@ afterAll(() => nodes.stack.disposeAsync());
 
 const kindNames = Object.keys(kinds) as KindName[];
 /** The topic of a kind, by its index in the site's topics. The other kinds belong to each queue. */
-const topicIndexes: Partial<Record<KindName, number[]>> = {
-  records: [0],
-  offsets: [0],
-  schemas: [0],
-  keys: [4],
-};
+function topicIndexesOf({ topics, delayTargets }: Site): Partial<Record<KindName, number[]>> {
+  const waiting = delayTargets.map((topic) => topics.indexOf(topic));
+  return { records: [0], offsets: [0], schemas: [0], keys: [4], erasures: [5], waiting, schedules: waiting };
+}
 /** The errors with which a read may say that the data is not there, or not for this user. */
 const absence = /not exist|not found|not-found|UNKNOWN_TOPIC/i;
 const denial = /not authorized|AUTHORIZATION|forbidden/i;
@@ -57,7 +55,7 @@ test.each(Object.keys(table) as OperationName[])(
           "present",
         );
       if (!("message" in cell)) continue;
-      for (const i of topicIndexes[name] ?? [1, 2, 3])
+      for (const i of topicIndexesOf(site)[name] ?? [1, 2, 3])
         compare(
           `message ${i} about ${name}`,
           cell.message.test(messages[i] ?? "") || messages[i],

@@ -283,6 +283,17 @@ export const presets: Readonly<Record<string, Preset>> = {
       sizes: { accounts: 2_000_000 },
     },
   },
+  erasure: {
+    description: "a ledger erases accounts while it transfers money, and loses a disk",
+    workloads: "transfers",
+    faults: "leader,wipe",
+    calmMs: [3000, 5000],
+    volumeSize: "1G",
+    isInMemory: true,
+    waitsForHealth: true,
+    settings: { "kafka.log_cleaner_backoff_ms": 1000 },
+    full: { faults: "leader=2,wipe,kill,power,roll", minutes: 5 },
+  },
   "upgraded-queues": {
     description: "webhooks in key order through an upgrade, its rollback, and a second upgrade",
     workloads: "webhooks",

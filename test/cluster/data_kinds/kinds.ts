@@ -5,7 +5,7 @@ import { ErrorCode, errorNameOf } from "../../../src/base/error_code.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { JobAction, JobHeader, JobState } from "../../../src/contracts/log/jobs.ts";
 import { QueueConfig } from "../../../src/contracts/log/share.ts";
-import { keyedTopicConfigs } from "../../../src/contracts/operations/keys.ts";
+import { keyedTopicConfigs, keyErasureConfig } from "../../../src/contracts/operations/keys.ts";
 import { holdsConfig } from "../../../src/contracts/operations/queue_holds.ts";
 import { valueOf } from "../../../src/mirror/configs.ts";
 import type { ApiName } from "../../../src/wire/apis.ts";
@@ -23,13 +23,16 @@ export interface Node {
   readonly client: Client;
 }
 
-/** The names of one operation's data: a plain topic with a consumer group, three queues, and a keyed topic. */
+/** The names of one operation's data: a plain topic with a consumer group, three queues, and two keyed topics. */
 export class Site {
   readonly log: string;
   readonly readers: string;
   readonly ledger: string;
+  readonly erasable: string;
   /** Each is a topic and its group. The second is ordered by key, and the third is tracked. */
   readonly queues: readonly string[];
+  /** The three topics that have waiting records: the queues, unless the operation is one that queues refuse. */
+  readonly delayTargets: readonly string[];
   readonly deadLetterTopics: readonly string[];
   readonly topics: readonly string[];
   readonly groups: readonly string[];
@@ -41,7 +44,9 @@ export class Site {
     this.queues = [`${name}-jobs`, `${name}-ordered`, `${name}-tracked`];
     this.deadLetterTopics = this.queues.map((queue) => `dlq.${queue}`);
     this.ledger = `${name}-ledger`;
-    this.topics = [this.log, ...this.queues, this.ledger];
+    this.erasable = `${name}-erasable`;
+    this.topics = [this.log, ...this.queues, this.ledger, this.erasable];
+    this.delayTargets = name === "erase" ? [this.log, this.ledger, this.erasable] : this.queues;
     this.groups = [this.readers, ...this.queues];
     this.pattern = `(dlq\\.)?${name}-.*`;
   }
@@ -111,10 +116,13 @@ async function receive(node: Node, queue: string) {
 
 const forQueues = <T>({ queues }: Site, use: (queue: string) => Promise<T>) =>
   Promise.all(queues.map(use));
+const forDelayTargets = <T>({ delayTargets }: Site, use: (topic: string) => Promise<T>) =>
+  Promise.all(delayTargets.map(use));
 const thrice = <T>(value: T) => [value, value, value];
 
-export function configsOf({ ledger }: Site, topic: string, configs: Record<string, string> = {}) {
-  return topic === ledger ? keyedTopicConfigs(configs) : configs;
+export function configsOf(site: Site, topic: string, configs: Record<string, string> = {}) {
+  if (topic === site.erasable) return keyedTopicConfigs({ ...configs, [keyErasureConfig]: "true" });
+  return topic === site.ledger ? keyedTopicConfigs(configs) : configs;
 }
 
 /** Just enough for a run of the index. Each key has two records. */
@@ -171,7 +179,7 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
     },
     read: (node, { log }) => valuesOf(node, log),
     expected: ["r0", "r1", "r2", "r3"],
-    gone: [[], ["r3"]],
+    gone: [[], ["r3"], ["", ""]],
   },
 
   // A rollback changes the offsets, so this reads the group's next record while there is one.
@@ -283,12 +291,12 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
 
   waiting: {
     store: ({ client }, site) =>
-      forQueues(site, (queue) =>
-        client.queue(queue).send("later", { id: "later", deliverAt: dueAt }),
+      forDelayTargets(site, (topic) =>
+        client.topic(topic).send("later", { id: "later", key: "same", deliverAt: dueAt }),
       ),
     read: ({ client }, site) =>
-      forQueues(site, async (queue) => {
-        const found = await client.topic(queue).lookUp({ id: "later" });
+      forDelayTargets(site, async (topic) => {
+        const found = await client.topic(topic).lookUp({ id: "later" });
         return found && [found.value, Number(found.deliverAt)];
       }),
     expected: thrice(["later", dueAt]),
@@ -297,12 +305,12 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
 
   schedules: {
     store: ({ client }, site) =>
-      forQueues(site, (queue) =>
-        client.queue(queue).schedule("daily", { id: "daily", everyMs: 24 * hourMs }),
+      forDelayTargets(site, (topic) =>
+        client.topic(topic).schedule("daily", { id: "daily", key: "same", everyMs: 24 * hourMs }),
       ),
     read: ({ client }, site) =>
-      forQueues(site, async (queue) =>
-        (await client.topic(queue).schedules()).map(({ id, everyMs }) => [id, everyMs]),
+      forDelayTargets(site, async (topic) =>
+        (await client.topic(topic).schedules()).map(({ id, everyMs }) => [id, everyMs]),
       ),
     expected: thrice([["daily", 24 * hourMs]]),
     gone: [thrice([])],
@@ -346,7 +354,26 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
       return records.map(({ value }) => value);
     },
     expected: [7, 33_007],
-    gone: ["partial", [33_007]],
+    gone: ["partial", [33_007], []],
+  },
+
+  // A key that was erased, and then got a new record.
+  erasures: {
+    async store({ client }, { erasable }) {
+      const topic = client.topic(erasable);
+      await topic.send("old", { key: "erased" });
+      await topic.send("other", { key: "other" });
+      await topic.erase({ key: "erased" });
+      await topic.send("new", { key: "erased" });
+    },
+    async read({ client }, { erasable }) {
+      const topic = client.topic(erasable);
+      const { records, wasErased } = await topic.read({ key: "erased", acceptPartial: true });
+      const { state } = await topic.erasure({ key: "erased" });
+      return [wasErased, state !== "none", ...records.map(({ value }) => value)];
+    },
+    expected: [true, true, "new"],
+    gone: [[false, false]],
   },
 };
 

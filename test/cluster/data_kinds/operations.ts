@@ -3,6 +3,7 @@
 import { expect } from "bun:test";
 import { Client } from "../../../src/client/client.ts";
 import { delayTopicOf } from "../../../src/contracts/log/delays.ts";
+import { keyErasureConfig } from "../../../src/contracts/operations/keys.ts";
 import { cli, RunningCli } from "../../harness/process/cli.ts";
 import { TestBucket } from "../../harness/servers/object_stores.ts";
 import { Server, type ServerOptions } from "../../harness/servers/server.ts";
@@ -113,7 +114,8 @@ async function awaitDeletion(node: Node, site: Site, topics: readonly string[]):
           (error) => (/OFFSET_OUT_OF_RANGE/.test(String(error)) ? false : Promise.reject(error)),
         );
       const [start] = await node.client.admin.offsets([{ topic, partition: 0, timestamp: -2 }]);
-      return start?.offset === (topic === site.ledger ? ledgerRecordCount : 6);
+      const ends = { [site.ledger]: ledgerRecordCount, [site.erasable]: 4 };
+      return start?.offset === (ends[topic] ?? 6);
     });
 }
 
@@ -218,6 +220,19 @@ export const operations: Readonly<
   async trim(nodes, site) {
     const node = await fill(nodes.main, site);
     return confirmEach(node, site.topics, (topic) => ["topic", "trim", topic, "--before", "end"]);
+  },
+
+  async erase(nodes, site) {
+    const node = await fill(nodes.main, site);
+    const settings = ["--set", `${keyErasureConfig}=true`, "--set", "max.compaction.lag.ms=10000"];
+    const erase = async (topic: string): Promise<string> => {
+      const { code, err } = await cli(["topic", "config", topic, ...settings, "--yes", ...flagsOf(node)]);
+      return code === 0 ? confirm(node, ["topic", "erase", topic, "--key", "same", "--key", "7"]) : err;
+    };
+    const messages = await Promise.all(site.topics.map(erase));
+    for (const topic of site.deadLetterTopics) expect(await erase(topic)).toMatch(/dead.letter/);
+    await awaitDeletion(node, site, [site.log]);
+    return { node, messages };
   },
 
   async reset(nodes, site) {

@@ -513,6 +513,11 @@ export function compact(): never {
   throw new Rejection(/compact/);
 }
 
+/** An erasure would remove unfinished jobs too. */
+export function allowErasure(): never {
+  throw new Rejection(/queue/);
+}
+
 /** Only a tracked or an ordered queue keeps its locks. The interrupted run does not count as an attempt. */
 export function restart(topic: Topic): void {
   for (const queue of queuesOf(topic).filter((each) => !keepsLocks(each)))

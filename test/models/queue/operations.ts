@@ -196,6 +196,14 @@ export const operations: Readonly<Record<OperationName, fc.Arbitrary<QueueStep>>
     }),
   ),
 
+  erase: fc.constant(
+    topicStep("client: topic.configure(pyralog.key.erasure=true)", {
+      isEnabled: (topic) => model.queuesOf(topic).length > 0,
+      run: ({ admin }) => admin.configureTopic(topicName, { "pyralog.key.erasure": "true" }),
+      apply: model.allowErasure,
+    }),
+  ),
+
   trim: places.map((lastCount) =>
     topicStep(`client: topic.trim(${showPlace(lastCount)})`, {
       isEnabled: (topic) => isPlace(topic, lastCount) && indexOf(topic, lastCount) > 0,

@@ -52,6 +52,9 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/topics/:topic/records": [{ body: records }, { body: records, query: "acks=none" }],
   "GET /v1/topics/:topic/delayed/:id": { status: 404 },
   "POST /v1/topics/:topic/delayed-records/cancel": { body: { key: "a" } },
+  // The topic cannot erase keys. test/node/http/erasures.test.ts covers one that can.
+  "POST /v1/topics/:topic/erasures": { body: { keys: ["a"] }, status: 422 },
+  "GET /v1/topics/:topic/erasures": { query: "key=a", needs: readTopic, status: 422 },
   "POST /v1/topics/:topic/search": { body: { text: "1" } },
   "POST /v1/topics/:topic/links": { body: { key: "a" } },
   "DELETE /v1/topics/:topic/records": { query: "partition=0&before=1" },
@@ -62,6 +65,13 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
       body: { topic: "$", records: [{}] },
       needs: [["Write", "Topic"]],
     },
+    {
+      params: { method: "Erase" },
+      body: { topic: "$", keys: ["YQ=="] },
+      needs: [["Write", "Topic"], ["Delete", "Topic"]],
+      status: 400,
+    },
+    { params: { method: "GetErasure" }, body: { topic: "$" }, needs: readTopic, status: 400 },
     { params: { method: "GetMetadata" }, body: { topics: ["$"] }, needs: describeTopic },
     { params: { method: "GetMetadata" }, body: {}, ...listing("Topic") },
   ],

@@ -427,3 +427,24 @@ test("console: the list and the deletion count waiting records, and _schemas nee
   await ui.submit({ 'Type "_schemas" to confirm': "_schemas" });
   expect((await get(`${base}/v1/topics/_schemas`)).status).toBe(404);
 });
+
+test("console: erasure is turned on, a key is erased, and a search shows only its marker", async () => {
+  await create("customers");
+  await write("customers", [{ key: "alice", value: "secret" }]);
+  await ui.go("/topics/customers/erasure");
+  const dialog = ui.page.getByRole("dialog");
+  await ui.click("Turn on");
+  await dialog.getByRole("button", { name: "Turn on" }).click();
+  await ui.page.getByLabel("Exact key").fill("alice");
+  await ui.click("Check");
+  await ui.see("The key is not erased.");
+  await ui.click("Erase");
+  await dialog.getByRole("textbox").fill("alice");
+  await dialog.getByRole("button", { name: "Erase", exact: true }).click();
+  await ui.see("Reads of the key no longer return its records");
+  if (process.env["SHOT"]) await ui.page.screenshot({ path: "/tmp/eraseapi/tab.png" });
+  await ui.go("/topics/customers?mode=key&filter=alice");
+  await ui.see("key erased", topRow());
+  if (process.env["SHOT"]) await ui.page.screenshot({ path: "/tmp/eraseapi/records.png" });
+  expect(await rows().getByText("secret").count()).toBe(0);
+});

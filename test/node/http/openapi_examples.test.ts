@@ -10,6 +10,9 @@ const impossible: Readonly<Record<string, RegExp>> = {
   // These need a node with logins.
   listAcls: /authorization is off/,
   createAcls: /authorization is off/,
+  // The story's topic gets a queue, so it cannot erase keys.
+  eraseKeys: /needs pyralog.key.erasure=true/,
+  getErasure: /needs pyralog.key.erasure=true/,
 };
 
 test("http: every operation has a description, and its example works in the order of the page", async () => {

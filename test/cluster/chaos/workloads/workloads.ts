@@ -37,6 +37,7 @@ import { Standby } from "./standby.ts";
 import { Tables, tableSettings } from "./table.ts";
 import { Tiered, tieredSettings } from "./tiered.ts";
 import { startTransactions } from "./transactions.ts";
+import { startTransfers } from "./transfers.ts";
 import { jobs } from "./jobs.ts";
 import { webhooks } from "./webhooks.ts";
 import { startWorkers } from "./workers.ts";
@@ -83,6 +84,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
     needs: ["plaintext", "bucket"],
     settings: () => ({ "storage.remote.upload_interval_ms": 1000 }),
   },
+  transfers: { start: startTransfers },
   handlers,
   webhooks,
   jobs,
