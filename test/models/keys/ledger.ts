@@ -13,6 +13,7 @@ import type { Key, Outcome, Read, Stamp } from "./model.ts";
 
 export const name = "ledger";
 export const partitionerConfig = "pyralog.key.partitioner";
+export const erasureConfig = "pyralog.key.erasure";
 /** Longer than any record's age, and than the cluster's default. */
 export const ownRetentionMs = "2592000000";
 
@@ -78,6 +79,8 @@ export class Ledger {
     const { responses } = await session
       .query("AlterConfigs", 1, { resources, validateOnly: false })
       .finally(() => session.close());
+    const invalidConfig = 40;
+    if (responses[0]?.errorCode === invalidConfig) return "rejected";
     return responses[0]?.errorCode === 0 ? "done" : responses[0]?.errorCode;
   }
 
@@ -132,6 +135,22 @@ export class Ledger {
     }
   }
 
+  async erase(via: "client" | "http" | "cli", key: Key): Promise<Outcome> {
+    if (via === "client") return outcomeOf(this.topic.erase({ key }));
+    if (via === "cli") return this.cli(["topic", "erase", name, "--key", key, "--yes"], /needs pyralog/);
+    const { status, body } = await this.deployment.http("POST", `${path}/erasures`, { keys: [key] });
+    if (status >= 300 && !body.detail.includes(erasureConfig)) throw new Error(body.detail);
+    return status < 300 ? "done" : "rejected";
+  }
+
+  /** What a read of the client, a read over HTTP and the status say. */
+  async wasErased(key: Key): Promise<boolean[]> {
+    const { wasErased } = await this.topic.read({ key, acceptPartial: true, acceptUnordered: true });
+    const { records } = await this.http("GET", `/records?key=${key}`);
+    const { state } = await this.topic.erasure({ key });
+    return [wasErased, records[0]?.erased === true, state !== "none"];
+  }
+
   async readWithClient(key: Key, last: number): Promise<Read & { readonly version: string }> {
     const options = {
       key,
@@ -160,7 +179,8 @@ export class Ledger {
     const read = { values: [] as number[], isPartial: false, isUnordered: false };
     for (let start = last === Infinity ? "from=earliest" : `last=${last}`; ;) {
       const page = await this.http("GET", `/records?key=${key}&limit=${limit}&${start}`);
-      read.values.push(...valuesOf(page));
+      for (const { erased, value } of page.records)
+        read.values = erased ? [] : [...read.values, Number(value)];
       read.isPartial ||= page.partial === true;
       read.isUnordered ||= page.unordered === true;
       if (page.atEnd) return { ...read, version: String(page.version) };
@@ -202,6 +222,6 @@ function bodyOf(record: NewRecord) {
   return { key, value, timestamp: new Date(timestampOf(record)).toISOString() };
 }
 
-function valuesOf(page: { readonly records: readonly { readonly value: unknown }[] }): number[] {
-  return page.records.map(({ value }) => Number(value));
+function valuesOf(page: { readonly records: readonly { value: unknown; erased?: true }[] }) {
+  return page.records.flatMap(({ value, erased }) => (erased ? [] : Number(value)));
 }

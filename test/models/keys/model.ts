@@ -24,8 +24,18 @@ export interface Entry {
   fate: "kept" | "superseded" | "deleted";
 }
 
+/** The marker of an erasure. Only a topic that was not always keyed has it outside the key's partition. */
+interface Marker extends Entry {
+  readonly isCertain: boolean;
+}
+
 export interface Topic {
+  /** Since the key's last erasure. */
   readonly history: Record<Key, Entry[]>;
+  /** No read returns these, but they can be in the log until the cleaner has removed them. */
+  readonly erased: Entry[];
+  readonly markers: Record<Key, Marker[]>;
+  isErasable: boolean;
   partitions: number;
   isKeyed: boolean;
   /** Its `retention.ms`. A limit on its size makes no difference to that. */
@@ -61,7 +71,7 @@ export function homeOf(topic: Pick<Topic, "partitions">, key: Key): number {
 }
 
 export function entriesOf(topic: Topic): Entry[] {
-  return keys.flatMap((key) => topic.history[key]);
+  return [...topic.erased, ...keys.flatMap((key) => [...topic.history[key], ...topic.markers[key]])];
 }
 
 /** An operation has made it hard to tell whether a key has changed. */
@@ -77,6 +87,9 @@ export function create(state: State, partitions: number, isKeyed: boolean, hasRe
   const byDefault = isKeyed ? "unlimited" : "default";
   const topic: Topic = {
     history: { alice: [], carol: [], dave: [] },
+    erased: [],
+    markers: { alice: [], carol: [], dave: [] },
+    isErasable: false,
     partitions,
     isKeyed,
     retention: hasRetention ? "own" : byDefault,
@@ -126,17 +139,19 @@ export function makePlain(topic: Topic): void {
 
 /**
  * A tool that replaces all configs, and names no retention, has not asked for a ledger to expire. A queue's
- * topic is a ledger if it keeps its records forever.
+ * topic is a ledger if it keeps its records forever. Erasure cannot be turned off.
  */
-export function replaceConfigs(topic: Topic): void {
+export function replaceConfigs(topic: Topic): Outcome {
+  if (topic.isErasable) return "rejected";
   const isKept = topic.isQueue ? topic.retention === "unlimited" : topic.retention !== "default";
   topic.retention = topic.isKeyed && isKept ? "unlimited" : "default";
   topic.compacts = false;
+  return "done";
 }
 
-/** A queue never changes the retention. It rejects a topic that is compacted. */
+/** A queue never changes the retention. It rejects a topic that is compacted or erases keys. */
 export function declareQueue(topic: Topic): Outcome {
-  if (topic.compacts) return "rejected";
+  if (topic.compacts || topic.isErasable) return "rejected";
   topic.isQueue = true;
   return "done";
 }
@@ -216,9 +231,9 @@ export function expireByDefault(state: State, topic: Topic): void {
     deleteWhere(state, topic, () => true);
 }
 
-/** A keyed topic needs force, unless its history was compacted before. A queue's topic always refuses. */
+/** A keyed topic needs force, unless its history was compacted before. A queue's topic and one that erases keys always refuse. */
 export function startCompaction(state: State, topic: Topic, isForced: boolean, actual: unknown) {
-  if (topic.isQueue) return "rejected";
+  if (topic.isQueue || topic.isErasable) return "rejected";
   const needsForce = topic.isKeyed && !topic.compacts && !isForced;
   if (needsForce && (!topic.hasCompacted || actual === "rejected")) return "rejected";
   topic.compacts = true;
@@ -240,6 +255,39 @@ function markSuperseded({ history, compacts }: Topic): void {
     }
 }
 
+// Erasures
+
+export function allowErasure(topic: Topic): Outcome {
+  if (topic.compacts || topic.isQueue) return "rejected";
+  topic.isErasable = true;
+  return "done";
+}
+
+/** The key starts over in every partition, and no earlier version of it is valid. */
+export function erase({ versions }: State, topic: Topic, key: Key): Outcome {
+  if (!topic.isErasable) return "rejected";
+  topic.erased.push(...topic.history[key].splice(0));
+  for (let partition = 0; partition < topic.partitions; partition += 1)
+    addMarker(topic, key, partition, partition === homeOf(topic, key));
+  const version = versions[key];
+  if (version !== undefined) version.trust = "void";
+  return "done";
+}
+
+function addMarker(topic: Topic, key: Key, partition: number, isCertain: boolean): void {
+  const { period } = topic;
+  const place = { partition, period, isMisplaced: false, isCertain };
+  topic.markers[key].push({ ...place, value: 0, stamp: "now", fate: "kept" });
+}
+
+/** A key counts as erased while its partition has its marker, and not once no partition has one. */
+export function wasErased(topic: Topic, key: Key, actual: unknown): unknown {
+  const kept = topic.markers[key].filter(({ fate }) => fate === "kept");
+  const home = homeOf(topic, key);
+  if (kept.some(({ partition, isCertain }) => isCertain && partition === home)) return true;
+  return kept.length > 0 && actual;
+}
+
 // Operations that move the topic
 
 /** A mirror, a recovery and a restore keep every record and config. */
@@ -253,10 +301,14 @@ export function isInOnePartition(topic: Topic, key: Key): boolean {
   return new Set(entries.map(({ partition }) => partition)).size <= 1;
 }
 
-/** An export and an import by key give a new keyed topic the records that the old one still has. */
+/** An export and an import by key give a new keyed topic the records and erasures that the old one still has. */
 export function copy(state: State, old: Topic, partitions: number): void {
   deleteTopic(state);
   const topic = create(state, partitions, true);
+  topic.isErasable = old.isErasable;
+  for (const key of keys)
+    for (const { fate, isCertain } of old.markers[key])
+      if (fate === "kept") addMarker(topic, key, homeOf(topic, key), isCertain);
   for (const key of keys)
     for (const { value, stamp, fate } of old.history[key])
       if (fate === "kept") write(topic, key, value, stamp, homeOf(topic, key));

@@ -5,6 +5,7 @@ import type { OperationName } from "../../cluster/data_kinds/table.ts";
 import type { IsCopied, Node } from "../harness/deployment.ts";
 import type { Step } from "../harness/subject.ts";
 import {
+  erasureConfig,
   type Ledger,
   name,
   type NewRecord,
@@ -223,13 +224,27 @@ function startCompaction(isForced: boolean): KeyStep {
   return onTopic(
     `cli: ${args.join(" ")}`,
     async (ledger) => {
-      const outcome = await ledger.cli(args, /force|unfinished jobs/);
+      const outcome = await ledger.cli(args, /force|unfinished jobs|erasure/);
       await ledger.deployment.awaitRetention();
       return outcome;
     },
     (state, topic, actual) => model.startCompaction(state, topic, isForced, actual),
   );
 }
+
+const allowErasure = onTopic(
+  `client: set ${erasureConfig}=true`,
+  ({ admin }) => outcomeOf(admin.configureTopic(name, { [erasureConfig]: "true" })),
+  (_, topic) => model.allowErasure(topic),
+);
+
+const erase = fc.tuple(fc.constantFrom(...(["client", "http", "cli"] as const)), key).map(([via, key]) =>
+  onTopic(
+    `${via}: erase ${key}`,
+    (ledger) => ledger.erase(via, key),
+    (state, topic) => model.erase(state, topic, key),
+  ),
+);
 
 /** Retention stops at a record with a timestamp in the future. */
 const canExpire = (topic: Topic) =>
@@ -281,6 +296,7 @@ const operations: Record<OperationName, fc.Arbitrary<KeyStep>> = {
     ),
   ),
   compaction: fc.constantFrom(true, true, false).map(startCompaction),
+  erase,
   trim: key.map((key) =>
     onTopic(
       `client: trim the partition of ${key}`,
@@ -296,8 +312,9 @@ const operations: Record<OperationName, fc.Arbitrary<KeyStep>> = {
   exportImport: fc.constant(
     onTopic(
       "cli: export, and import by key into a new ledger with one more partition",
-      (ledger, { partitions }) => {
-        const declare = () => ledger.topic.declare({ partitions: partitions + 1, orderBy: "key" });
+      (ledger, { partitions, isErasable }) => {
+        const configs = isErasable ? { [erasureConfig]: "true" } : {};
+        const declare = () => ledger.topic.declare({ partitions: partitions + 1, orderBy: "key", configs });
         return ledger.deployment.exportImport([name], declare, ["--by-key"]);
       },
       (state, topic) => model.copy(state, topic, topic.partitions + 1),
@@ -370,6 +387,8 @@ export const steps = fc.oneof<fc.MaybeWeightedArbitrary<KeyStep | KeyStep[]>[]>(
   { weight: 10, arbitrary: fc.constant(grow) },
   { weight: 12, arbitrary: fc.constantFrom(makePlain, addPartition, stopCompaction) },
   { weight: 4, arbitrary: fc.constantFrom(replaceConfigs, declareQueue) },
+  { weight: 8, arbitrary: fc.constant(allowErasure) },
+  { weight: 12, arbitrary: erase },
   { weight: 2, arbitrary: restart },
   ...Object.entries(operations).map(([operation, arbitrary]) => ({
     weight: slowOperations.has(operation) ? 1 : 3,

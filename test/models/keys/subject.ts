@@ -77,7 +77,15 @@ function viewsOf(key: Key): View<State, Ledger>[] {
     (ledger) => ledger.search(key),
     (topic, actual) => model.search(topic, key, asRead(actual)),
   );
-  return [...reads, plainRead, search];
+  const erasure: View<State, Ledger> = {
+    ...view(
+      `whether ${key} was erased`,
+      (ledger) => ledger.wasErased(key),
+      (topic, actual) => [0, 1, 2].map((i) => model.wasErased(topic, key, Object(actual)[i])),
+    ),
+    isEnabled: ({ topic }) => topic?.isErasable === true,
+  };
+  return [...reads, plainRead, search, erasure];
 }
 
 export const keyedTopic: Subject<State, Ledger> = {
