@@ -2,10 +2,17 @@ import { expect, test } from "bun:test";
 import { MissingRecords } from "./erasures.ts";
 
 function recordAt(offset: number, key: string | null) {
-  return { offset, timestamp: 0, key: key === null ? null : Buffer.from(key), value: null, headers: [] };
+  return {
+    offset,
+    timestamp: 0,
+    key: key === null ? null : Buffer.from(key),
+    value: null,
+    headers: [],
+  };
 }
 
-const markerAt = (offset: number, key: string) => ({ ...recordAt(offset, key), erased: true }) as const;
+const markerAt = (offset: number, key: string) =>
+  ({ ...recordAt(offset, key), erased: true }) as const;
 
 test("mirror: only a later marker of its key explains a missing record", () => {
   const missing = new MissingRecords();

@@ -12,7 +12,15 @@ const kindNames = Object.keys(kinds) as KindName[];
 /** The topic of a kind, by its index in the site's topics. The other kinds belong to each queue. */
 function topicIndexesOf({ topics, delayTargets }: Site): Partial<Record<KindName, number[]>> {
   const waiting = delayTargets.map((topic) => topics.indexOf(topic));
-  return { records: [0], offsets: [0], schemas: [0], keys: [4], erasures: [5], waiting, schedules: waiting };
+  return {
+    records: [0],
+    offsets: [0],
+    schemas: [0],
+    keys: [4],
+    erasures: [5],
+    waiting,
+    schedules: waiting,
+  };
 }
 /** The errors with which a read may say that the data is not there, or not for this user. */
 const absence = /not exist|not found|not-found|UNKNOWN_TOPIC/i;

@@ -31,7 +31,17 @@ afterAll(() => stack.disposeAsync());
 
 function argsOf(command: string, topic: string, ...flags: string[]): string[] {
   const other = command === "rollback" ? "--to" : "--from";
-  return ["mirror", command, "--topics", topic, other, source.address, "-b", standby.address, ...flags];
+  return [
+    "mirror",
+    command,
+    "--topics",
+    topic,
+    other,
+    source.address,
+    "-b",
+    standby.address,
+    ...flags,
+  ];
 }
 
 function startMirror(topic: string, ...flags: string[]) {
@@ -54,7 +64,10 @@ async function replay({ client }: Side, topic: string): Promise<string> {
 }
 
 const untilReplayed = (side: Side, topic: string, expected: string) =>
-  until(`${topic} has "${expected}"`, async () => (await replay(side, topic).catch(String)) === expected);
+  until(
+    `${topic} has "${expected}"`,
+    async () => (await replay(side, topic).catch(String)) === expected,
+  );
 
 async function createLedger(name: string, configs = {}) {
   const topic = source.client.topic(name, { format: "text" });
@@ -84,7 +97,9 @@ test("mirror: a standby erases, and neither a restart, verify nor a promotion ta
   await using _ = startMirror("ledger", ...slow);
   await untilReplayed(standby, "ledger", "old kept marker new");
   expect(await cli(argsOf("verify", "ledger"))).toMatchObject({ code: 0 });
-  expect(await cli(argsOf("promote", "ledger", "--quiet-period", "1ms"))).toMatchObject({ code: 0 });
+  expect(await cli(argsOf("promote", "ledger", "--quiet-period", "1ms"))).toMatchObject({
+    code: 0,
+  });
   await copy.declare({ configs: { "max.compaction.lag.ms": "10000" } });
   await untilReplayed(standby, "ledger", "kept marker new");
 }, 120_000);
@@ -103,7 +118,9 @@ test("mirror: a rollback takes markers back, and fails if the source cannot eras
   {
     await using _ = startMirror("returned");
     await untilReplayed(standby, "returned", "old kept");
-    expect(await cli(argsOf("promote", "returned", "--quiet-period", "1ms"))).toMatchObject({ code: 0 });
+    expect(await cli(argsOf("promote", "returned", "--quiet-period", "1ms"))).toMatchObject({
+      code: 0,
+    });
   }
   const copy = standby.client.topic("returned", { format: "text" });
   await copy.declare({ configs: erasable });

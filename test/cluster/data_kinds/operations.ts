@@ -226,8 +226,17 @@ export const operations: Readonly<
     const node = await fill(nodes.main, site);
     const settings = ["--set", `${keyErasureConfig}=true`, "--set", "max.compaction.lag.ms=10000"];
     const erase = async (topic: string): Promise<string> => {
-      const { code, err } = await cli(["topic", "config", topic, ...settings, "--yes", ...flagsOf(node)]);
-      return code === 0 ? confirm(node, ["topic", "erase", topic, "--key", "same", "--key", "7"]) : err;
+      const { code, err } = await cli([
+        "topic",
+        "config",
+        topic,
+        ...settings,
+        "--yes",
+        ...flagsOf(node),
+      ]);
+      return code === 0
+        ? confirm(node, ["topic", "erase", topic, "--key", "same", "--key", "7"])
+        : err;
     };
     const messages = await Promise.all(site.topics.map(erase));
     for (const topic of site.deadLetterTopics) expect(await erase(topic)).toMatch(/dead.letter/);

@@ -137,15 +137,22 @@ export class Ledger {
 
   async erase(via: "client" | "http" | "cli", key: Key): Promise<Outcome> {
     if (via === "client") return outcomeOf(this.topic.erase({ key }));
-    if (via === "cli") return this.cli(["topic", "erase", name, "--key", key, "--yes"], /needs pyralog/);
-    const { status, body } = await this.deployment.http("POST", `${path}/erasures`, { keys: [key] });
+    if (via === "cli")
+      return this.cli(["topic", "erase", name, "--key", key, "--yes"], /needs pyralog/);
+    const { status, body } = await this.deployment.http("POST", `${path}/erasures`, {
+      keys: [key],
+    });
     if (status >= 300 && !body.detail.includes(erasureConfig)) throw new Error(body.detail);
     return status < 300 ? "done" : "rejected";
   }
 
   /** What a read of the client, a read over HTTP and the status say. */
   async wasErased(key: Key): Promise<boolean[]> {
-    const { wasErased } = await this.topic.read({ key, acceptPartial: true, acceptUnordered: true });
+    const { wasErased } = await this.topic.read({
+      key,
+      acceptPartial: true,
+      acceptUnordered: true,
+    });
     const { records } = await this.http("GET", `/records?key=${key}`);
     const { state } = await this.topic.erasure({ key });
     return [wasErased, records[0]?.erased === true, state !== "none"];

@@ -71,7 +71,10 @@ export function homeOf(topic: Pick<Topic, "partitions">, key: Key): number {
 }
 
 export function entriesOf(topic: Topic): Entry[] {
-  return [...topic.erased, ...keys.flatMap((key) => [...topic.history[key], ...topic.markers[key]])];
+  return [
+    ...topic.erased,
+    ...keys.flatMap((key) => [...topic.history[key], ...topic.markers[key]]),
+  ];
 }
 
 /** An operation has made it hard to tell whether a key has changed. */

@@ -238,13 +238,15 @@ const allowErasure = onTopic(
   (_, topic) => model.allowErasure(topic),
 );
 
-const erase = fc.tuple(fc.constantFrom(...(["client", "http", "cli"] as const)), key).map(([via, key]) =>
-  onTopic(
-    `${via}: erase ${key}`,
-    (ledger) => ledger.erase(via, key),
-    (state, topic) => model.erase(state, topic, key),
-  ),
-);
+const erase = fc
+  .tuple(fc.constantFrom(...(["client", "http", "cli"] as const)), key)
+  .map(([via, key]) =>
+    onTopic(
+      `${via}: erase ${key}`,
+      (ledger) => ledger.erase(via, key),
+      (state, topic) => model.erase(state, topic, key),
+    ),
+  );
 
 /** Retention stops at a record with a timestamp in the future. */
 const canExpire = (topic: Topic) =>
@@ -314,7 +316,8 @@ const operations: Record<OperationName, fc.Arbitrary<KeyStep>> = {
       "cli: export, and import by key into a new ledger with one more partition",
       (ledger, { partitions, isErasable }) => {
         const configs = isErasable ? { [erasureConfig]: "true" } : {};
-        const declare = () => ledger.topic.declare({ partitions: partitions + 1, orderBy: "key", configs });
+        const declare = () =>
+          ledger.topic.declare({ partitions: partitions + 1, orderBy: "key", configs });
         return ledger.deployment.exportImport([name], declare, ["--by-key"]);
       },
       (state, topic) => model.copy(state, topic, topic.partitions + 1),

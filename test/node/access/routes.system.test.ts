@@ -68,7 +68,10 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
     {
       params: { method: "Erase" },
       body: { topic: "$", keys: ["YQ=="] },
-      needs: [["Write", "Topic"], ["Delete", "Topic"]],
+      needs: [
+        ["Write", "Topic"],
+        ["Delete", "Topic"],
+      ],
       status: 400,
     },
     { params: { method: "GetErasure" }, body: { topic: "$" }, needs: readTopic, status: 400 },

@@ -87,7 +87,9 @@ test("erasure: every read of the key starts at its marker, from any position", a
   using live = await openEvents(`${urlOf("reads")}/records?key=${key}`);
   await topic.erase({ key });
   expect((await live.nextOf("record")).data).toMatchObject({ key, erased: true, value: null });
-  expect(await rejectionOf(topic.send("stale", { key, ifVersion: version }))).toBeInstanceOf(ConflictError);
+  expect(await rejectionOf(topic.send("stale", { key, ifVersion: version }))).toBeInstanceOf(
+    ConflictError,
+  );
   expect(await read("reads")).toEqual({ values: [], wasErased: true });
   await topic.send("new", { key, ifVersion: (await topic.read({ key })).version });
 
@@ -103,7 +105,9 @@ test("erasure: every read of the key starts at its marker, from any position", a
   const shown = ["marker", "new"];
   for (const start of ["from=earliest", "from=0:1", "last=4"])
     expect(await readPages("reads", start)).toEqual(shown);
-  expect((await get(`${node.base()}${path}&from=earliest`)).body.records.map(textOf)).toEqual(shown);
+  expect((await get(`${node.base()}${path}&from=earliest`)).body.records.map(textOf)).toEqual(
+    shown,
+  );
   using replay = await openEvents(`${urlOf("reads")}/records?key=${key}&from=earliest`);
   expect(await replay.values(2)).toEqual([null, "new"]);
   for (const options of [{}, { keyFormat: "schema" }, { ranges: "0:0-5" }, { order: "newest" }]) {
@@ -189,7 +193,10 @@ test("erasure: it takes effect once an open transaction has ended", async () => 
   await producer.write("blocked", Buffer.from('"open"'), 1);
   const erased = topic.erase({ key });
   await until("the marker is stored", async () => (await topic.erasure({ key })).deadline !== null);
-  expect(await topic.erasure({ key })).toMatchObject({ state: "none", waitsFor: expect.stringContaining("transaction") });
+  expect(await topic.erasure({ key })).toMatchObject({
+    state: "none",
+    waitsFor: expect.stringContaining("transaction"),
+  });
   expect(Bun.peek.status(erased)).toBe("pending");
   await producer.end("commit");
   await erased.finally(() => network.close());
@@ -210,7 +217,10 @@ test("erasure: RPC erases a key, reports its state, and flags its marker", async
     body,
   });
   const bytes = Buffer.from(await response.bytes());
-  const { records } = fromBinary(ConsumeResponseSchema, bytes.subarray(5, 5 + bytes.readUInt32BE(1)));
+  const { records } = fromBinary(
+    ConsumeResponseSchema,
+    bytes.subarray(5, 5 + bytes.readUInt32BE(1)),
+  );
   expect(records.map(({ erased }) => erased)).toEqual([false, false, false, true]);
 });
 
@@ -234,9 +244,16 @@ test("erasure: a group passes a marker to onErased, and never to its handler or 
   await topic.consume("skips", handle, options);
   expect(seen.splice(0)).toEqual(["old", "old", "kept", "new"]);
 
-  const failing = { ...options, deadLetterTopic: "letters", onErased: () => Promise.reject(new Error("down")) };
+  const failing = {
+    ...options,
+    deadLetterTopic: "letters",
+    onErased: () => Promise.reject(new Error("down")),
+  };
   expect(await rejectionOf(topic.consume("forgets", handle, failing))).toBeInstanceOf(RecordError);
-  await topic.consume("forgets", handle, { ...options, onErased: (marker) => seen.push([marker.key]) });
+  await topic.consume("forgets", handle, {
+    ...options,
+    onErased: (marker) => seen.push([marker.key]),
+  });
   expect(seen).toEqual(["old", "old", "kept", [key], "new"]);
 });
 
@@ -244,7 +261,9 @@ test("erasure: a copy of a marker erases nothing", async () => {
   const source = await createLedger("original");
   const target = await createLedger("forwarded");
   await source.erase({ key });
-  const batches = await Array.fromAsync(client.consumer([{ topic: "original" }], { untilEnd: true }));
+  const batches = await Array.fromAsync(
+    client.consumer([{ topic: "original" }], { untilEnd: true }),
+  );
   const [raw] = batches.flatMap(({ records }) => records.filter(({ erased }) => erased));
   if (raw === undefined) throw new Error("the replay has no marker");
   expect(raw.headers.map((header) => header.key)).toEqual([erasedHeader]);
@@ -260,7 +279,11 @@ test("erasure: a redrive brings no erased record back", async () => {
   const topic = await createLedger("redriven");
   await client.queue("retries").declare();
   // The original of the last letter is gone, as it is after a pass.
-  for (const [offset, letterKey] of [[0, key], [2, "bob"], [99, key]] as const) {
+  for (const [offset, letterKey] of [
+    [0, key],
+    [2, "bob"],
+    [99, key],
+  ] as const) {
     const headers = {
       [DeadLetterHeader.topic]: "redriven",
       [DeadLetterHeader.partition]: "0",
@@ -271,7 +294,10 @@ test("erasure: a redrive brings no erased record back", async () => {
   }
   await topic.erase({ key });
   const url = `${node.base()}/v1/groups/retries/redrive`;
-  expect((await send(url, "POST", { topics: ["redriven"] })).body).toMatchObject({ sent: 1, missing: 2 });
+  expect((await send(url, "POST", { topics: ["redriven"] })).body).toMatchObject({
+    sent: 1,
+    missing: 2,
+  });
   expect(await read("redriven")).toEqual({ values: [], wasErased: true });
 });
 
@@ -283,11 +309,16 @@ test("erasure: an export lacks erased records, and its import erases, also by ke
   const { out: lines } = await run(["export", "exported"]);
   expect(lines).not.toContain("old");
   const upload = (name: string, query: string) =>
-    send(`${urlOf(name)}/records?${query}`, "POST", lines, { "content-type": linesType["content-type"] });
+    send(`${urlOf(name)}/records?${query}`, "POST", lines, {
+      "content-type": linesType["content-type"],
+    });
 
   await Promise.all([createLedger("by-cli", 2), createLedger("by-http", 2), createSpread("same")]);
   expect(await run(["import", "by-cli", "-", "--by-key"], lines)).toMatchObject({ code: 0 });
-  expect((await upload("by-http", "partitions=by-key")).body).toMatchObject({ lines: 4, failed: 0 });
+  expect((await upload("by-http", "partitions=by-key")).body).toMatchObject({
+    lines: 4,
+    failed: 0,
+  });
   expect(await run(["import", "same", "-"], lines)).toMatchObject({ code: 0 });
   for (const name of ["by-cli", "by-http", "same"])
     expect(await read(name)).toEqual({ values: ["new"], wasErased: true });
@@ -300,22 +331,31 @@ test("erasure: an export lacks erased records, and its import erases, also by ke
 });
 
 test("erasure: an import keeps a marker's place among the records of its key", async () => {
-  const lines = [{ value: "old" }, { value: null, erased: true }, { value: "new" }, { value: "newer" }]
+  const lines = [
+    { value: "old" },
+    { value: null, erased: true },
+    { value: "new" },
+    { value: "newer" },
+  ]
     .map((each) => `${JSON.stringify({ key, ...each })}\n`)
     .join("");
   await Promise.all(["in-cli", "in-http"].map((name) => createLedger(name)));
   expect((await run(["import", "in-cli", "-"], lines)).err).toContain("imported 4 records");
   const { body } = await send(`${urlOf("in-http")}/records`, "POST", lines, linesType);
-  expect(String(body).match(/"offset":\d+/g)).toEqual([3, 4, 5, 6].map((n) => `"offset":${n}`));
+  expect([...(String(body).match(/"offset":\d+/g) ?? [])]).toEqual([3, 4, 5, 6].map((n) => `"offset":${n}`));
   for (const name of ["in-cli", "in-http"])
     expect(await read(name)).toEqual({ values: ["new", "newer"], wasErased: true });
 });
 
 test("erasure: it needs Write and Delete, and without them cancels nothing", async () => {
   await using stack = new AsyncDisposableStack();
-  const { server, base } = stack.adopt(await startHttp({ node: saslSettings }), (each) => each.server.dispose());
+  const { server, base } = stack.adopt(await startHttp({ node: saslSettings }), (each) =>
+    each.server.dispose(),
+  );
   const connect = (user: typeof admin) =>
-    stack.use(new Client({ bootstrap: [server.address], sasl: { mechanism: "SCRAM-SHA-256", ...user } }));
+    stack.use(
+      new Client({ bootstrap: [server.address], sasl: { mechanism: "SCRAM-SHA-256", ...user } }),
+    );
   const root = connect(admin);
   const user = await createUser(server, "app");
   const app = connect(user).topic("ledger");
@@ -331,7 +371,10 @@ test("erasure: it needs Write and Delete, and without them cancels nothing", asy
   const url = `${base()}/v1/topics/ledger`;
   const line = JSON.stringify({ key, value: null, erased: true });
   const ndjson = { "content-type": linesType["content-type"], ...basic(user) };
-  expect((await send(`${url}/erasures`, "POST", { keys: [key] }, { ...jsonType, ...basic(user) })).status).toBe(403);
+  expect(
+    (await send(`${url}/erasures`, "POST", { keys: [key] }, { ...jsonType, ...basic(user) }))
+      .status,
+  ).toBe(403);
   for (const query of ["", "?dryRun=true"])
     expect((await send(`${url}/records${query}`, "POST", line, ndjson)).status).toBe(403);
   expect(await ledger.read({ key })).toMatchObject({ records: [{ value: "old" }] });

@@ -20,7 +20,10 @@ export function rpcRoutes(gateway: Gateway) {
       const response = await (await rpc).fetch(request, session, disableTimeout);
       if (response !== null)
         return chargeResponse(response, (onClose) => session.holdOutput(onClose));
-      throw new Problem("not-found", "unknown RPC method. Call Produce, Consume, Erase, GetErasure or GetMetadata.");
+      throw new Problem(
+        "not-found",
+        "unknown RPC method. Call Produce, Consume, Erase, GetErasure or GetMetadata.",
+      );
     },
     { parse: "none" },
   );

@@ -21,11 +21,17 @@ type Content =
   | { readonly type: "open" | "close" | "refund" | "receipt"; readonly cents: number }
   | { readonly type: "debit"; readonly cents: number; readonly to: string }
   | { readonly type: "credit"; readonly cents: number; readonly from: string }
-  | { readonly type: "decline"; readonly cents: 0; readonly from: string; readonly refundCents: number };
+  | {
+      readonly type: "decline";
+      readonly cents: 0;
+      readonly from: string;
+      readonly refundCents: number;
+    };
 type Entry = Content & { readonly id: string };
 
 const balanceOf = (entries: readonly Entry[]) => entries.reduce((sum, { cents }) => sum + cents, 0);
-const has = (entries: readonly Entry[], type: Entry["type"]) => entries.some((each) => each.type === type);
+const has = (entries: readonly Entry[], type: Entry["type"]) =>
+  entries.some((each) => each.type === type);
 
 /** Every step of the bank is safe to repeat. */
 async function persist<T>(step: () => Promise<T>): Promise<T> {
@@ -57,14 +63,17 @@ class Bank {
       const known = entries.find((each) => each.id === id);
       const content = known ?? decide(entries);
       if (content === null) return null;
-      if (known === undefined) await this.ledger.send({ ...content, id }, { key, ifVersion: version });
+      if (known === undefined)
+        await this.ledger.send({ ...content, id }, { key, ifVersion: version });
       return { ...content, id };
     });
   }
 
   transfer(requestId: number, from: string, to: string, cents: number) {
     return this.append(from, `debit/${from}/${requestId}`, (entries) =>
-      has(entries, "close") || balanceOf(entries) < cents ? null : { type: "debit", cents: -cents, to },
+      has(entries, "close") || balanceOf(entries) < cents
+        ? null
+        : { type: "debit", cents: -cents, to },
     );
   }
 
@@ -120,7 +129,8 @@ export async function startTransfers({ access, tasks, seed, plan }: Fixture): Pr
       const anyone = `account-${random.below(counts.opened + 2)}`;
       const to = random.below(4) === 0 ? anyone : random.pick(open);
       const cents = 1 + random.below(30);
-      if (await teller.transfer(counts.requested++, random.pick(open), to, cents)) counts.debited += 1;
+      if (await teller.transfer(counts.requested++, random.pick(open), to, cents))
+        counts.debited += 1;
     }),
   );
   stops.push(
@@ -148,16 +158,25 @@ export async function startTransfers({ access, tasks, seed, plan }: Fixture): Pr
   settlement.catch((error: unknown) => tasks.fail("the settlement has failed", error));
 
   const checkSum = async (when: string): Promise<void> => {
-    const balances = await Promise.all(open.map(async (key) => balanceOf(await bank.entriesOf(key))));
+    const balances = await Promise.all(
+      open.map(async (key) => balanceOf(await bank.entriesOf(key))),
+    );
     const total = balances.reduce((sum, each) => sum + each, counts.paidOutCents);
     equal(total, openingCents * counts.opened, `the sum is wrong ${when}`);
-    ok(balances.every((each) => each >= 0), `an account is overdrawn ${when}`);
+    ok(
+      balances.every((each) => each >= 0),
+      `an account is overdrawn ${when}`,
+    );
   };
 
   return {
     topics: [name],
     waitForProgress: () =>
-      waitForGrowth("the bank transfers and erases", () => [counts.debited, counts.settled, erased.length]),
+      waitForGrowth("the bank transfers and erases", () => [
+        counts.debited,
+        counts.settled,
+        erased.length,
+      ]),
     async finish() {
       await Promise.all(stops.map((stop) => stop()));
       stopping.abort();
@@ -172,11 +191,14 @@ export async function startTransfers({ access, tasks, seed, plan }: Fixture): Pr
           return status.state === "erased" || status;
         });
       const marked = new Set<string>();
-      for await (const { records } of elementAt(clients, 0).consumer([{ topic: name }], { untilEnd: true }))
+      for await (const { records } of elementAt(clients, 0).consumer([{ topic: name }], {
+        untilEnd: true,
+      }))
         for (const record of records) {
           const key = Buffer.from(record.key ?? "").toString();
           if (record.erased) marked.add(key);
-          else ok(!erased.includes(key), `a replay has offset ${record.offset} of the erased ${key}`);
+          else
+            ok(!erased.includes(key), `a replay has offset ${record.offset} of the erased ${key}`);
         }
       deepEqual(marked, new Set(erased), "a replay must have a marker of each erased account");
       await checkSum("after the cleaner has removed the erased accounts");
