@@ -44,12 +44,42 @@ export interface QueueListing {
 }
 
 type Listed = ListQueuesResponse["groups"][number];
+type Logs = PartitionMap<ListQueuesResponse["deadLetterLogs"][number]>;
+type Redrives = ListQueuesResponse["redrives"];
 
 /** Lists the queues that the caller may describe, or only those whose topic or group has this name. */
 export async function listQueues(
   cluster: Pick<Cluster, "eachNode">,
   name: string | null = null,
 ): Promise<QueueListing> {
+  const { groups, logs, redrives, delays, isComplete } = await collect(cluster, name);
+  const queues = [...groups.values()].flatMap((group) => {
+    const dead = isComplete ? countDead(group, logs, redrives.get(group.groupId) ?? []) : null;
+    return group.topics
+      .filter((topic) => name === null || name === group.groupId || name === topic.name)
+      .map((topic) => {
+        const delayed = topic.hasDelays ? (delays.get(topic.name) ?? null) : 0;
+        return summarize(group, topic, dead, delayed);
+      });
+  });
+  const compare = (a: string, b: string): number => Number(a > b) - Number(a < b);
+  queues.sort((a, b) => compare(a.topic, b.topic) || compare(a.group, b.group));
+  return { queues, isComplete };
+}
+
+/** The `count` of `findDeadLetters`, in one round trip. Null if it is unknown, or the queue drops failed jobs. */
+export async function countDeadLetters(
+  cluster: Pick<Cluster, "eachNode">,
+  name: string,
+): Promise<{ readonly topic: string; readonly count: number } | null> {
+  const { groups, logs, redrives, isComplete } = await collect(cluster, name);
+  const group = groups.get(name);
+  if (group === undefined || !isComplete || group.deadLetterPartitionCount <= 0) return null;
+  const count = countUnexamined(group, logs, redrives.get(name) ?? []);
+  return count === null ? null : { topic: group.deadLetterTopic, count };
+}
+
+async function collect(cluster: Pick<Cluster, "eachNode">, name: string | null) {
   const responses = await cluster.eachNode(async (node) => {
     if (node.newestVersion("ListQueues") < 0) throw needsUpgrade(node);
     return node.call("ListQueues", { name, includeRelated: true });
@@ -69,18 +99,7 @@ export async function listQueues(
   const groups = new Map(
     responses.flatMap((each) => each.groups.map((group) => [group.groupId, group] as const)),
   );
-  const queues = [...groups.values()].flatMap((group) => {
-    const dead = isComplete ? countDead(group, logs, redrives.get(group.groupId) ?? []) : null;
-    return group.topics
-      .filter((topic) => name === null || name === group.groupId || name === topic.name)
-      .map((topic) => {
-        const delayed = topic.hasDelays ? (delays.get(topic.name) ?? null) : 0;
-        return summarize(group, topic, dead, delayed);
-      });
-  });
-  const compare = (a: string, b: string): number => Number(a > b) - Number(a < b);
-  queues.sort((a, b) => compare(a.topic, b.topic) || compare(a.group, b.group));
-  return { queues, isComplete };
+  return { groups, logs, redrives, delays, isComplete };
 }
 
 function needsUpgrade(node: Endpoint): Error {
@@ -88,26 +107,31 @@ function needsUpgrade(node: Endpoint): Error {
   return node.errorOf(ErrorCode.INVALID_REQUEST, "queues", message);
 }
 
-function countDead(
-  group: Listed,
-  logs: PartitionMap<ListQueuesResponse["deadLetterLogs"][number]>,
-  redrives: ListQueuesResponse["redrives"],
-): number | null {
+function countDead(group: Listed, logs: Logs, redrives: Redrives): number | null {
   const { deadLetterTopic: topic, deadLetterPartitionCount, partitions } = group;
   const { dead } = countQueue(partitions);
   if (topic === "" || deadLetterPartitionCount <= 0) return dead;
+  const stored = countUnexamined(group, logs, redrives);
+  if (stored === null) return group.deadLetterProblem === "" ? null : dead;
+  const count = partitions.reduce((sum, { archiving }) => sum + archiving, stored);
+  // The offsets also cover the dead letters of the other groups.
+  return group.sharesDeadLetterTopic ? Math.min(count, dead) : count;
+}
+
+/** The offsets of the dead-letter topic that no redrive has examined. Null if a leader has not responded. */
+function countUnexamined(group: Listed, logs: Logs, redrives: Redrives): number | null {
+  const { deadLetterTopic: topic, deadLetterPartitionCount } = group;
   const examined = PartitionMap.of(redrives);
-  let count = partitions.reduce((sum, { archiving }) => sum + archiving, 0);
+  let count = 0;
   for (let partition = 0; partition < deadLetterPartitionCount; partition += 1) {
     const log = logs.get({ topic, partition });
-    if (log === undefined) return group.deadLetterProblem === "" ? null : dead;
+    if (log === undefined) return null;
     const progress = new RedriveProgress();
     progress.addCommit(examined.get(log) ?? { offset: 0, metadata: "" });
     progress.add(0, log.start);
     count += progress.countBelow(log.end, log.gaps);
   }
-  // The offsets also cover the dead letters of the other groups.
-  return group.sharesDeadLetterTopic ? Math.min(count, dead) : count;
+  return count;
 }
 
 function summarize(

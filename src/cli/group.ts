@@ -159,7 +159,7 @@ async function showQueue(
 
 /** The rest of the description needs fewer permissions, and has named a missing topic. */
 async function describeDeadLetters(groups: Groups, name: string): Promise<string | null> {
-  const letters = await groups.deadLetters(name).catch((error: unknown) => {
+  const letters = await groups.countDeadLetters(name).catch((error: unknown) => {
     if (error instanceof KafkaError || error instanceof UnreachableError) return null;
     throw error;
   });

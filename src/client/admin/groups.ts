@@ -232,6 +232,11 @@ export class Groups {
     return admin.findDeadLetters(this.#host, group);
   }
 
+  /** For the CLI: the count of `deadLetters`, in fewer round trips. @internal */
+  countDeadLetters(group: string): ReturnType<typeof admin.countDeadLetters> {
+    return admin.countDeadLetters(this.#network, group);
+  }
+
   get #host(): admin.ResetHost {
     const network = this.#network;
     return {

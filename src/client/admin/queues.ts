@@ -83,6 +83,7 @@ export class Queues {
         );
       return admin.declareQueue(node, id, settings);
     };
+    this.#network.connectAheadOfLookup(group);
     // If the topic exists already, this lookup spares the wait for it.
     const existing = this.#admin.findTopic(topic);
     const queue = await this.#network.atCoordinator(group, declare).catch((cause: unknown) => {

@@ -16,7 +16,7 @@ import { apis } from "../../wire/apis.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { BatchFilter, defaultIsolation } from "../../wire/markers.ts";
 import { activeNow } from "../network/clock.ts";
-import { nextConsumerLimit } from "../network/fetch_size.ts";
+import { firstConsumerLimit, nextConsumerLimit } from "../network/fetch_size.ts";
 import type { ConsumerOptions, StartAt } from "./consumer_options.ts";
 import { Copysets } from "./copysets.ts";
 import { isRetriable, isTransient, isUnknownTopic, KafkaError } from "../errors.ts";
@@ -313,7 +313,7 @@ export class Fetcher {
       id: each[0]?.topicId ?? noTopicId,
       partitions: each,
     }));
-    const linkLimit = this.#linkLimits.get(node) ?? Infinity;
+    const linkLimit = this.#linkLimits.get(node) ?? firstConsumerLimit;
     const limits = { maxBytes: Math.min(fetchBytes, linkLimit), partitionMaxBytes: partitionBytes };
     const response = await connection.request(
       apis.Fetch,

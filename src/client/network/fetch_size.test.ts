@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { nextConsumerLimit, nextFetchBytes } from "./fetch_size.ts";
+import { firstConsumerLimit, nextConsumerLimit, nextFetchBytes } from "./fetch_size.ts";
 
 /** The sizes of full responses on a link. */
 function sizesAt(bytesPerMs: number, count: number, first = { bytes: 0, ms: 0 }): number[] {
@@ -20,6 +20,12 @@ test("fetch size: it grows fourfold, until a response takes a second", () => {
 test("fetch size: it follows a link that has slowed down, and starts again after a small response", () => {
   expect(sizesAt(256, 1, { bytes: 2 ** 24, ms: 2 ** 16 })).toEqual([250]);
   expect(sizesAt(1_000_000, 2, { bytes: 100, ms: 60 })).toEqual([128, 512]);
+});
+
+test("fetch size: a consumer starts small, and has 16 MiB from its third fetch on a fast link", () => {
+  const grow = (bytes: number): number => nextConsumerLimit(bytes, { bytes, ms: 100 });
+  expect(firstConsumerLimit / 250).toBeLessThan(5000);
+  expect(grow(grow(firstConsumerLimit))).toBe(2 ** 24);
 });
 
 test("fetch size: only a slow response lowers a consumer's limit, and quick ones raise it again", () => {

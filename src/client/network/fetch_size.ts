@@ -22,9 +22,12 @@ export function nextFetchBytes(last: Transfer, targetMs = 1000): number {
 /** A consumer holds no locks, and a pause of its own thread must not look like a slow link. */
 const consumerTargetMs = 5000;
 
+/** For the first fetch from a node. It arrives within `consumerTargetMs` at 2 Mbit/s. */
+export const firstConsumerLimit = 1024 * 1024;
+
 /**
- * Returns a consumer's limit after the response `last`. The limit starts as Infinity, and only a response
- * that was too slow lowers it, so a fast link keeps the configured size.
+ * Returns a consumer's limit after the response `last`. Only a response that was too slow lowers it, so a
+ * fast link reaches the configured size after a few fetches, and keeps it.
  */
 export function nextConsumerLimit(limit: number, last: Transfer): number {
   const bytes = nextFetchBytes(last, consumerTargetMs);

@@ -103,6 +103,7 @@ const metadataAgeMsMax = 300_000;
 /** Many partitions fail together, and one lookup serves them all. */
 const refreshIntervalMs = 100;
 const backoffMsMin = 25;
+const smallClusterNodesMax = 5;
 /** Wait for metadata from another node after one reported no controller. */
 const fallbackMetadataMs = 1000;
 /** Without a controller, a node that was that slow to connect to is skipped for this long. */
@@ -431,6 +432,15 @@ export class Network {
   /** Begins to connect to a known node, for a request that will follow. That request reports any error. */
   connectAhead(id: number, purpose: Purpose = "admin"): void {
     if (this.#nodes.has(id)) this.node(id, purpose).catch(() => {});
+  }
+
+  /**
+   * Saves the round trip of connecting to a group's coordinator after its lookup. That takes a connection to
+   * every node, so it is only for a small cluster.
+   */
+  connectAheadOfLookup(group: string): void {
+    if (this.#coordinators.has(`group ${group}`) || this.#nodes.size > smallClusterNodesMax) return;
+    for (const id of this.#nodes.keys()) this.connectAhead(id, "coordinator");
   }
 
   /** The partitions of a topic as this connection's node sees them. Empty if it reports no such topic. */

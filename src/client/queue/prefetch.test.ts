@@ -4,7 +4,7 @@ import { Prefetch } from "./prefetch.ts";
 function after(concurrency: number, handlerMs: number, fetchMs: number, pollMs = 0): Prefetch {
   const prefetch = new Prefetch(concurrency);
   prefetch.onHandled(handlerMs);
-  for (let i = 0; i < 30; i += 1) prefetch.onFetched(fetchMs, pollMs);
+  for (let i = 0; i < 30; i += 1) prefetch.onFetched(fetchMs, pollMs, i * fetchMs);
   return prefetch;
 }
 
@@ -21,6 +21,23 @@ test.each([
   "prefetch: with %d slots, handlers of %d ms and fetches of %d ms, it is %d jobs",
   (concurrency, handlerMs, fetchMs, count) => {
     expect(after(concurrency, handlerMs, fetchMs).count).toBe(count);
+  },
+);
+
+test.each([
+  ["distant", 200, Infinity, 4000],
+  ["distant and short of CPU", 200, 2, 1600],
+  ["near", 20, Infinity, 500],
+])(
+  "prefetch: it grows beyond 500 jobs with a worker's real rate (%s)",
+  (_, fetchMs, jobsPerMs, count) => {
+    const prefetch = new Prefetch(100);
+    for (let i = 1; i <= 200; i += 1) {
+      const jobCount = Math.min((100 + prefetch.count) / 2, fetchMs * Math.min(10, jobsPerMs));
+      for (let job = 0; job < jobCount; job += 1) prefetch.onHandled(10);
+      prefetch.onFetched(fetchMs, 0, i * fetchMs);
+    }
+    expect(prefetch.count).toBeWithin(count, count + 2);
   },
 );
 

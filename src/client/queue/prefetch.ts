@@ -5,7 +5,7 @@
 // replaced only by the fetch after that.
 
 const nearMs = 100;
-/** A quarter of the default share.partition.max.record.locks. */
+/** A quarter of the default share.partition.max.record.locks. Only a distant worker may hold more. */
 const countMax = 500;
 /** A worker is near if waiting for a fetch after each job would cost it less than this part of its rate. */
 const nearFetchShare = 0.1;
@@ -20,6 +20,9 @@ export class Prefetch {
   #handlerMs = Infinity;
   /** The same for a fetch, without its wait for jobs. */
   #fetchMs = 0;
+  /** The rate at which handlers have really ended. Their durations overstate it if they share a CPU. */
+  #jobsPerMs = 0;
+  #counted = { since: 0, jobCount: 0 };
 
   constructor(concurrency: number) {
     this.#concurrency = concurrency;
@@ -28,7 +31,9 @@ export class Prefetch {
   get count(): number {
     const near = Math.floor(this.#jobsIn(nearMs));
     const distant = this.#isDistant ? Math.ceil(this.#jobsIn(2 * this.#fetchMs)) : 0;
-    return Math.min(countMax, Math.max(near, distant));
+    // With room for twice its rate, a worker that the prefetch has held back doubles it each time.
+    const proven = 2 * this.#fetchMs > nearMs ? Math.ceil(4 * this.#fetchMs * this.#jobsPerMs) : 0;
+    return Math.min(Math.max(countMax, proven), Math.max(near, distant));
   }
 
   /** The least room that is worth a fetch. */
@@ -50,6 +55,7 @@ export class Prefetch {
   }
 
   onHandled(ms: number): void {
+    this.#counted.jobCount += 1;
     this.#handlerMs = this.#handlerMs === Infinity ? ms : 0.9 * this.#handlerMs + 0.1 * ms;
   }
 
@@ -58,9 +64,13 @@ export class Prefetch {
     this.#handlerMs = Infinity;
   }
 
-  /** A fetch took `ms`, of which it may have waited for jobs for up to `pollMs`. */
-  onFetched(ms: number, pollMs: number): void {
+  /** A fetch took `ms` until `now`, of which it may have waited for jobs for up to `pollMs`. */
+  onFetched(ms: number, pollMs: number, now: number): void {
     const sample = Math.min(Math.max(this.#fetchMs, ms - pollMs), ms, fetchMsMax);
     this.#fetchMs = 0.75 * this.#fetchMs + 0.25 * sample;
+    const { since, jobCount } = this.#counted;
+    if (now - since < Math.max(nearMs, 2 * this.#fetchMs)) return;
+    this.#jobsPerMs = jobCount / (now - since);
+    this.#counted = { since: now, jobCount: 0 };
   }
 }

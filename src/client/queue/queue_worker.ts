@@ -368,7 +368,7 @@ export class QueueWorker {
     const now = performance.now();
     // A handler that blocks the event loop would pass for distance.
     const wasBlocked = this.#blockedAt > sentAt || now - this.#pumpedAt > 2 * tickMs;
-    if (error === null && !wasBlocked) this.#prefetch.onFetched(now - sentAt, pollMs);
+    if (error === null && !wasBlocked) this.#prefetch.onFetched(now - sentAt, pollMs, now);
     if (error === null) this.#isLimited = session.isLimited;
     for (const job of jobs) {
       this.#waiting.push(job);

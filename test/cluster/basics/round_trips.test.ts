@@ -94,7 +94,7 @@ describe.each([1, 2, 3])("round trips from node %d", (id) => {
     "client: the declaration of an existing queue",
     async () => {
       const declare = (client: Client) => client.queue("jobs").declare({ attempts: 3 });
-      expect(await tripsOf(options, declare, (client) => client.admin.cluster([]))).toHaveLength(3);
+      expect(await tripsOf(options, declare, (client) => client.admin.cluster([]))).toHaveLength(2);
       expect(await tripsOf(options, declare, declare)).toEqual(["DeclareQueue Metadata"]);
     },
     timeoutMs,
@@ -129,9 +129,14 @@ describe.each([1, 2, 3])("round trips from node %d", (id) => {
   test.each(["billing", "jobs"])(
     "client: the requests of group describe %s",
     async (name) => {
-      const trips = await tripsOf(options, async ({ admin: { groups } }) =>
-        groups.explainLag(await groups.describe(name)),
-      );
+      const trips = await tripsOf(options, async ({ admin: { groups } }) => {
+        const group = await groups.describe(name);
+        const [, letters] = await Promise.all([
+          groups.explainLag(group),
+          group.type === "share" ? groups.countDeadLetters(name) : null,
+        ]);
+        expect(letters).toEqual(name === "jobs" ? { topic: "dlq.jobs", count: 0 } : null);
+      });
       expect(trips).toHaveLength(6);
     },
     timeoutMs,
