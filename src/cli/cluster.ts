@@ -58,13 +58,13 @@ interface ClusterView {
  * because another cluster may be using that port.
  */
 export async function findHttpAddress(target: ClusterTarget): Promise<string> {
-  const { http, bootstrap, profile } = target;
+  const { http } = target;
   if (http !== undefined) {
     nameCluster(urlOf(http));
     return urlOf(http);
   }
-  const configured = (process.env["PYRALOG_HTTP"] ?? "").split(",").filter((each) => each !== "");
-  if (configured.length > 0 && bootstrap === undefined && profile === undefined) {
+  const configured = configuredHttpAddresses();
+  if (isNamedByHttp(target)) {
     nameCluster(configured.join(","));
     return firstWorking(target, configured.map(urlOf), null);
   }
@@ -78,6 +78,16 @@ export async function findHttpAddress(target: ClusterTarget): Promise<string> {
     }
     return firstWorking(target, addresses(), clusterId);
   });
+}
+
+function configuredHttpAddresses(): string[] {
+  return (process.env["PYRALOG_HTTP"] ?? "").split(",").filter((each) => each !== "");
+}
+
+/** Whether the user has chosen the cluster by an HTTP address. The Kafka address may then lead to another. */
+export function isNamedByHttp({ http, bootstrap, profile }: ClusterTarget): boolean {
+  if (http !== undefined) return true;
+  return configuredHttpAddresses().length > 0 && bootstrap === undefined && profile === undefined;
 }
 
 /** A slow node is tried after the others, and a node without a controller is the last resort. */

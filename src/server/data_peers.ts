@@ -1,7 +1,7 @@
 // The data thread's connections to the nodes in the metadata, for replication and forwarded
 // requests.
 
-import type { NodeId } from "../base/ids.ts";
+import { type NodeId, nodeId } from "../base/ids.ts";
 import type { LinkMeter } from "../base/link_progress.ts";
 import type { PeerNetwork, Host } from "./host/host.ts";
 import { holdJit } from "./runtime/jit.ts";
@@ -50,7 +50,9 @@ export class DataPeers implements PeerSink, PeerNetwork {
     host.peers = this;
     const statistics = new LinkStatistics();
     this.#linkTimer = setInterval(() => {
-      const links = statistics.add(this.#peers.sampleConnections(), performance.now());
+      const links = statistics
+        .add(this.#peers.sampleConnections(), performance.now())
+        .filter(({ peer }) => host.node.broker.image.nodeOf(nodeId(peer)) !== undefined);
       host.input({ kind: "links", links });
     }, linkSampleMs).unref();
   }

@@ -155,6 +155,15 @@ test("links: the metrics and the CLI show each peer's link [Linux: TCP_INFO]", a
   const { out } = await cli(["cluster", "links", "3", "-o", "table"], { env });
   const rows = out.matchAll(/^ *(\d) +(\d) +[\d.]+ ms +[\d.]+ [kM]bit\/s +[\d.]+% +\w+$/gm);
   expect(Array.from(rows, ([, from, to]) => `${from}>${to}`)).toEqual(["1>3", "2>3", "3>1", "3>2"]);
+  const direct = await cli([
+    "cluster",
+    "links",
+    "-o",
+    "table",
+    "--bootstrap",
+    cluster.server(1).address,
+  ]);
+  expect(direct.out.match(/ ms /g)).toHaveLength(6);
   expect((await cli(["cluster", "links", "4"], { env })).err).toContain("node 4 does not exist");
 });
 

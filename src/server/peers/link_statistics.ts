@@ -30,6 +30,14 @@ class Link {
   readonly #window: (Totals & { readonly at: number })[] = [];
   #slowMs = 0;
 
+  /** The figures without a connection. The round trip is the last one that TCP has measured. */
+  disconnected(peer: NodeId): PeerLink {
+    this.#slowMs = 0;
+    const roundTripMs = this.#last?.statistics.roundTripMs ?? 0;
+    const idle = { bytesPerSecond: 0, retransmittedRatio: 0, slowMs: 0 };
+    return { peer, roundTripMs, ...idle, ...this.#totals };
+  }
+
   add(sample: ConnectionSample, now: number): PeerLink {
     const { statistics } = sample;
     const last = this.#last?.connection === sample.connection ? this.#last : null;
@@ -71,15 +79,18 @@ class Link {
 }
 
 export class LinkStatistics {
-  /** A disconnected peer stays, so that its totals continue when it returns. */
+  /** A disconnected peer stays, so that an operator sees it, and its totals continue when it returns. */
   readonly #links = new Map<NodeId, Link>();
 
-  /** Returns the links of the sampled connections, by peer. `now` is monotonic, in ms. */
+  /** Returns the link to every peer that has ever been sampled, by peer. `now` is monotonic, in ms. */
   add(samples: readonly ConnectionSample[], now: number): readonly PeerLink[] {
-    return samples
-      .map((sample) =>
-        this.#links.getOrInsertComputed(sample.peer, () => new Link()).add(sample, now),
-      )
+    const byPeer = new Map(samples.map((sample) => [sample.peer, sample]));
+    for (const peer of byPeer.keys()) this.#links.getOrInsertComputed(peer, () => new Link());
+    return [...this.#links]
+      .map(([peer, link]) => {
+        const sample = byPeer.get(peer);
+        return sample === undefined ? link.disconnected(peer) : link.add(sample, now);
+      })
       .sort((a, b) => a.peer - b.peer);
   }
 }
