@@ -59,6 +59,8 @@ export const shareTables = {
     /** The metadata index that the leader must have applied to know the group's configs, or 0. */
     configsIndex: int64.tag(0),
     pages: pages.tag(1),
+    /** With COORDINATOR_LOAD_IN_PROGRESS: the request waits for a write that is being transferred. */
+    isPending: bool.tag(2),
   }),
   /** From the coordinator to a leader. The envelope has any one of the partitions. */
   "share-survey": table(3, "ShareSurvey", {

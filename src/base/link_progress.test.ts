@@ -11,6 +11,8 @@ class Fixture implements LinkMeter {
   delivered = 0;
   received = 0;
   roundTripMs = 0;
+  overtakeCount = 0;
+  isFull = false;
   isConnected = true;
   systemCalls = 0;
   readonly probes: number[] = [];
@@ -26,8 +28,8 @@ class Fixture implements LinkMeter {
   receivedBytes = () => this.received;
   deliveryTo() {
     this.systemCalls += 1;
-    const { delivered: deliveredBytes, roundTripMs } = this;
-    return this.isConnected ? { deliveredBytes, roundTripMs } : null;
+    const { delivered: deliveredBytes, roundTripMs, overtakeCount, isFull } = this;
+    return this.isConnected ? { deliveredBytes, roundTripMs, overtakeCount, isFull } : null;
   }
 
   send(bytes: number, previous?: PeerWait): PeerWait {
@@ -73,6 +75,44 @@ test.each([100, 1000])("link progress: a silent peer times out on time (%d ms)",
     frozen.deliverAll();
   };
   expect(frozen.timeOut(frozen.send(100), timeoutMs, acknowledge)).toBe(timeoutMs);
+});
+
+test.each([2, 65, 150])(
+  "link progress: a distant peer that is silent costs one more round trip (%d ms)",
+  (roundTripMs) => {
+    const expectedMs = Math.ceil((100 + roundTripMs) / tickMs) * tickMs;
+    const blocked = Object.assign(new Fixture(), { roundTripMs });
+    expect(blocked.timeOut(blocked.send(100), 100, () => {})).toBe(expectedMs);
+    expect(blocked.probes).toEqual([50]);
+
+    const frozen = Object.assign(new Fixture(), { roundTripMs });
+    const acknowledge = (ms: number): void => (ms >= roundTripMs ? frozen.deliverAll() : undefined);
+    expect(frozen.timeOut(frozen.send(100), 100, acknowledge)).toBe(expectedMs);
+  },
+);
+
+test("link progress: a probe that overtakes a lost segment earns it a retransmission", () => {
+  const link = Object.assign(new Fixture(), { roundTripMs: 65 });
+  const overtake = (ms: number): void => void (link.overtakeCount = Number(ms >= 115));
+  expect(link.timeOut(link.send(100), 100, overtake)).toBe(380);
+});
+
+test("link progress: a full link postpones timeouts for as long as TCP keeps trying", () => {
+  const link = Object.assign(new Fixture(), { roundTripMs: 90, isFull: true });
+  const wait = link.send(1e6);
+  const delays: number[] = [];
+  expect(link.timeOut(wait, 500, () => delays.push(wait.delayMs()))).toBe(5000);
+  expect(Math.max(...delays)).toBe(4990);
+});
+
+test("link progress: a dropped request times out on a full link", () => {
+  const link = Object.assign(new Fixture(), { roundTripMs: 90, isFull: true });
+  const respond = (): void => {
+    link.deliverAll();
+    for (const id of link.probes)
+      if (id + 90 <= link.links.now) link.links.onProbeReturned(peer, id);
+  };
+  expect(link.timeOut(link.send(100), 500, respond)).toBe(540);
 });
 
 test("link progress: a timeout counts from the last acknowledged byte of the message", () => {

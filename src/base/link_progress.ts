@@ -16,6 +16,13 @@
 //
 // Bytes from the peer do not count while the connection to it is stuck, because no probe could return.
 //
+// TCP itself pauses after a loss, so some silences do not count at first:
+//
+// - A transfer that has begun, or a link on which segments overtake a lost one, gets one retransmission.
+// - Any other exchange outside a rack gets one probe. That overtakes a lost request, and its response
+//   overtakes a lost response. If neither happens within a round trip, the peer is silent.
+// - A full link also drops retransmissions and probes, so it gets as long as TCP keeps trying.
+//
 // A wait that ends within `watchAfterMs` reads two counters, and causes no system call and no probe.
 
 import type { NodeId } from "./ids.ts";
@@ -25,6 +32,10 @@ export interface Delivery {
   /** The part of `sentBytes` that the peer's kernel has acknowledged, or that a broken connection lost. */
   readonly deliveredBytes: number;
   readonly roundTripMs: number;
+  /** Changes when a segment overtakes a lost one, in either direction. */
+  readonly overtakeCount: number;
+  /** The path has lately had a long queue or heavy losses, while it was delivering bytes. */
+  readonly isFull: boolean;
 }
 
 /** The byte counts of a transport. They may start over with a new connection. */
@@ -63,6 +74,8 @@ export function isIdleFor(wait: PeerWait | null | undefined, ms: number): boolea
 const watchAfterMs = 50;
 /** Linux retransmits a lost segment 200 ms after its round trip at the earliest. This adds some slack. */
 const retransmitMs = 250;
+/** Four retransmissions in a row, each after twice the time. The transport closes the connection then. */
+const fullStallMs = 5000;
 /** A shorter round trip does not leave the rack. Losses are rare there, and a second request is cheap. */
 const rackRoundTripMsMax = 1;
 
@@ -75,6 +88,8 @@ class Link {
   receivedBytes = 0;
   /** When the connection to the peer last delivered bytes, or had none to deliver. */
   flowedAt = -Infinity;
+  /** When a sample last showed that a segment had been lost. */
+  lostAt = -Infinity;
   probedAt = -Infinity;
   /** When the last probe that has returned was sent. */
   confirmedAt = -Infinity;
@@ -87,17 +102,23 @@ class Link {
     return this.delivery?.roundTripMs ?? 0;
   }
 
+  get isFull(): boolean {
+    return this.delivery?.isFull === true;
+  }
+
   /** How long an exchange can be silent if one of its segments is lost. */
   get stallMs(): number {
-    return retransmitMs + 2 * this.roundTripMs;
+    return Math.max(retransmitMs + 2 * this.roundTripMs, this.isFull ? fullStallMs : 0);
   }
 
   sample(now: number, meter: LinkMeter): void {
     if (this.sampledAt === now) return;
     const before = this.delivery?.deliveredBytes ?? this.sentBytes;
     const wasEmpty = before >= this.sentBytes;
+    const overtakeCount = this.delivery?.overtakeCount ?? 0;
     this.sampledAt = now;
     this.delivery = meter.deliveryTo(this.peer);
+    if (this.delivery !== null && this.delivery.overtakeCount !== overtakeCount) this.lostAt = now;
     this.sentBytes = meter.sentBytes(this.peer);
     this.receivedBytes = meter.receivedBytes(this.peer);
     if (this.delivery === null) this.flowedAt = -Infinity;
@@ -105,18 +126,20 @@ class Link {
   }
 }
 
+type SendProbe = (peer: NodeId, id: number) => void;
+
 export class LinkProgress {
   /** The sum of `advance`, in ms. */
   now = 0;
   readonly meter: () => LinkMeter;
-  readonly #sendProbe: (peer: NodeId, id: number) => void;
+  readonly #sendProbe: SendProbe | null;
   readonly #links = new Map<NodeId, Link>();
 
   /**
-   * `sendProbe` must make the peer return the ID behind whatever it has sent before. If it sends nothing,
-   * all bytes from the peer count as progress.
+   * `sendProbe` must make the peer return the ID behind whatever it has sent before. Without it, all
+   * bytes from the peer count as progress, and every exchange outside a rack gets a retransmission.
    */
-  constructor(meter: () => LinkMeter, sendProbe: (peer: NodeId, id: number) => void) {
+  constructor(meter: () => LinkMeter, sendProbe: SendProbe | null) {
     this.meter = meter;
     this.#sendProbe = sendProbe;
   }
@@ -134,8 +157,12 @@ export class LinkProgress {
     return previous === null ? wait : new RepeatedWait(previous, wait);
   }
 
+  get canProbe(): boolean {
+    return this.#sendProbe !== null;
+  }
+
   probe(link: Link): void {
-    if (this.now - link.probedAt < watchAfterMs) return;
+    if (this.#sendProbe === null || this.now - link.probedAt < watchAfterMs) return;
     link.probedAt = Math.floor(this.now);
     this.#sendProbe(link.peer, link.probedAt);
   }
@@ -181,6 +208,11 @@ class Wait implements PeerWait {
   #movedAt: number;
   /** A silence counts only if it lasts beyond this time, but then it counts in full. */
   #graceUntil = -Infinity;
+  /** A probe follows the message, and would show a loss. */
+  #isProbed = false;
+  /** A loss in that direction could pause the exchange without a sign. */
+  #mayStallOutbound = false;
+  #mayStallInbound = false;
 
   constructor(links: LinkProgress, link: Link) {
     const meter = links.meter();
@@ -204,11 +236,20 @@ class Wait implements PeerWait {
     const { now } = this.#links;
     if (now - this.#sentAt < watchAfterMs) return now - this.#sentAt;
     this.#poll(now);
-    const silentMs = hasGrace && now < this.#graceUntil ? 0 : now - this.#movedAt;
-    const { confirmedAt } = this.#link;
+    const { confirmedAt, isFull } = this.#link;
+    // The pause of a full link is longer than most timeouts, so it has to postpone them.
+    const silentMs = (hasGrace || isFull) && this.#isExcused(now) ? 0 : now - this.#movedAt;
     if (confirmedAt <= this.#deliveredAt) return silentMs;
     // Each probe stands for the time until the next one, so that a quick link delays no timeout.
     return Math.max(silentMs, Math.min(now, confirmedAt + watchAfterMs) - this.#deliveredAt);
+  }
+
+  #isExcused(now: number): boolean {
+    const { delivery, isFull, lostAt, stallMs } = this.#link;
+    if (now < this.#graceUntil) return true;
+    const mayStall =
+      this.#mayStallOutbound || this.#mayStallInbound || isFull || lostAt > this.#movedAt - stallMs;
+    return mayStall && delivery !== null && now - this.#movedAt < stallMs;
   }
 
   #poll(now: number): void {
@@ -223,7 +264,7 @@ class Wait implements PeerWait {
     const isDelivered = deliveredBytes >= this.#position || link.sentBytes < this.#position;
     this.#deliveredBytes = deliveredBytes;
     this.#receivedBytes = link.receivedBytes;
-    if (isReceiving && isDelivered) this.#links.probe(link);
+    if ((isReceiving || link.isFull) && isDelivered) this.#links.probe(link);
     if (before === null) return this.#begin(now, isDelivered, isReceiving);
     if (!wasDelivered && isDelivered) this.#deliveredAt = now;
     if (link.delivery === null) {
@@ -233,16 +274,26 @@ class Wait implements PeerWait {
     const hasMoved = wasDelivered ? isReceiving : deliveredBytes > before;
     if (hasMoved) this.#movedAt = now;
     // TCP's acknowledgments for the message can wait behind the bytes that are arriving.
-    if (hasMoved || isReceiving) this.#graceUntil = this.#movedAt + link.stallMs;
+    this.#mayStallInbound ||= isReceiving;
+    if (hasMoved && !wasDelivered) this.#mayStallOutbound = !(isDelivered && this.#isProbed);
   }
 
   /** The first poll cannot tell when bytes have moved, so a late one has to wait for a second look. */
   #begin(now: number, isDelivered: boolean, isReceiving: boolean): void {
     if (isDelivered) this.#deliveredAt = this.#sentAt;
-    const { roundTripMs, stallMs } = this.#link;
-    if (roundTripMs >= rackRoundTripMsMax) this.#graceUntil = this.#sentAt + stallMs;
+    if (this.#link.roundTripMs >= rackRoundTripMsMax) this.#beginDistant(now, isReceiving);
     const isLate = now - this.#sentAt >= 2 * watchAfterMs;
     if (isLate && (isReceiving || !isDelivered))
       this.#graceUntil = Math.max(this.#graceUntil, now + watchAfterMs);
+  }
+
+  #beginDistant(now: number, isReceiving: boolean): void {
+    const link = this.#link;
+    this.#isProbed = this.#links.canProbe;
+    this.#mayStallOutbound = !this.#isProbed;
+    this.#mayStallInbound = isReceiving;
+    if (link.probedAt <= this.#sentAt) this.#links.probe(link);
+    const dueAt = now + link.roundTripMs + watchAfterMs;
+    this.#graceUntil = Math.min(dueAt, this.#sentAt + link.stallMs);
   }
 }

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xb1a1bb1d;
+export const abiHash = 0xe6d2959d;
 
 export const Status = {
   ok: 0,
@@ -213,7 +213,10 @@ export const layouts = {
     unsent_bytes: 32,
     unacked_bytes: 40,
     busy_us: 48,
-    size: 56,
+    round_trip_deviation_us: 56,
+    round_trip_min_us: 64,
+    overtaking_segments: 72,
+    size: 80,
   },
   ByteCount: {
     bytes: 0,

@@ -71,6 +71,11 @@ export interface SocketStatistics {
   readonly unackedBytes: number;
   /** How long bytes were in flight or waiting, except while the peer's receive window was full. */
   readonly busyMs: number;
+  /** The mean deviation of the round trip, and its lowest value in the last minutes. */
+  readonly roundTripDeviationMs: number;
+  readonly roundTripMsMin: number;
+  /** Received segments that have overtaken a missing one, and sent ones that wait behind one now. */
+  readonly overtakingSegments: number;
 }
 
 const statistics = new DataView(new ArrayBuffer(layouts.SocketStatistics.size));
@@ -89,5 +94,8 @@ export function statisticsOf(socket: number): SocketStatistics | null {
     unsentBytes: read(layout.unsent_bytes),
     unackedBytes: read(layout.unacked_bytes),
     busyMs: read(layout.busy_us) / 1000,
+    roundTripDeviationMs: read(layout.round_trip_deviation_us) / 1000,
+    roundTripMsMin: read(layout.round_trip_min_us) / 1000,
+    overtakingSegments: read(layout.overtaking_segments),
   };
 }

@@ -1,12 +1,16 @@
 // The links simulator, and what a slow link must not hide or break.
 
-import { expect, setDefaultTimeout, test } from "bun:test";
+import { expect, setDefaultTimeout, spyOn, test } from "bun:test";
+import type { FindCoordinatorResponse } from "../../proto/kafka/10_find_coordinator.ts";
+import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
+import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { keyIndexConfig } from "../../src/contracts/operations/keys.ts";
 import { controlLimits } from "../../src/core/node/node.ts";
 import { portionSizes } from "../../src/limits/portions.ts";
 import { checkFalseFailures } from "./checkers/false_failures.ts";
+import { isOk } from "./client.ts";
 import { LinkedCluster, type LinkedOptions } from "./linked_cluster.ts";
 import { simulate } from "./links.ts";
 import { idealLink } from "./network.ts";
@@ -91,6 +95,117 @@ test("links: a replica on a slow link stays in the ISR for 30 s, and delays no p
   expect(cluster.clock.now - startMs).toBeWithin(30_000, 32_000);
   cluster.runFor(100);
   expect(logs).toContainEqual(expect.objectContaining({ reason: expect.stringContaining("30 s") }));
+});
+
+test("links: a full link that loses retransmissions is not missing, and keeps its replica in the ISR", () => {
+  const { cluster, logs, follower } = start(uniformLinks({}));
+  const full = { delayMs: 15, bytesPerMs: 2 * megabit, stallsPerMille: 5, isFull: true };
+  const address = addressOf(follower.id, "data");
+  cluster.network.linkOf = (from, to) => (from === address || to === address ? full : idealLink);
+  cluster.observers.push(checkFalseFailures(cluster, () => false));
+  for (let i = 0; i < 200; i += 1) {
+    cluster.writeAll("t", [20_000]);
+    cluster.runFor(100);
+    for (const { process } of cluster.nodes)
+      expect(process?.data.node.broker.peerProbes.missingLinks()).toEqual([]);
+  }
+  expect(logs.filter(({ event }) => event === "isr-shrunk")).toEqual([]);
+});
+
+function coordinatorOf(cluster: LinkedCluster, key: string, keyType: number): SimNode {
+  for (;;) {
+    const request = ["FindCoordinator", 3, { key, keyType }] as const;
+    const found = cluster.call<FindCoordinatorResponse>(cluster.node(1), ...request);
+    cluster.runFor(1500);
+    if (isOk(found)) return cluster.node(found.nodeId);
+  }
+}
+
+/** Puts eight seconds of batches into the node's connections to both of its peers. */
+function congest(cluster: LinkedCluster, node: SimNode): void {
+  cluster.createTopic("large", 3);
+  const partition = [0, 1, 2].findIndex((each) => cluster.leaderOf("large", each) === node);
+  const slow = { ...idealLink, bytesPerMs: 0.9 * megabit };
+  cluster.network.linkOf = (from, to) =>
+    from === addressOf(node.id, "data") && to < 0 ? slow : idealLink;
+  cluster.write("large", "large", partition, 900_000);
+  cluster.runFor(100);
+}
+
+test("links: a coordinator stays loaded while its write waits behind a transfer", () => {
+  const { cluster, logs } = start(uniformLinks({}));
+  const coordinator = coordinatorOf(cluster, "g", 0);
+  const topics = [{ name: "t", partitions: [{ partitionIndex: 0, committedOffset: 1 }] }];
+  const commit = () =>
+    cluster.call<OffsetCommitResponse>(coordinator, "OffsetCommit", 8, { groupId: "g", topics });
+  commit();
+  congest(cluster, coordinator);
+  const startMs = cluster.clock.now;
+  expect(isOk(commit().topics[0]?.partitions[0])).toBe(true);
+  expect(cluster.clock.now - startMs).toBeGreaterThan(7000);
+  expect(logs.filter(({ event }) => event === "coordinator-unloaded")).toEqual([]);
+});
+
+test("links: a queue's leader keeps its state while the coordinator's write waits behind a transfer", () => {
+  const { cluster, logs } = start(uniformLinks({}));
+  const coordinator = coordinatorOf(cluster, "q", 0);
+  congest(cluster, coordinator);
+  const partitionIndex = [0, 1, 2].findIndex(
+    (each) => cluster.leaderOf("large", each) === coordinator,
+  );
+  const topicId = cluster.image.topicByName("large")?.id;
+  const topics = [{ topicId, partitions: [{ partitionIndex }] }];
+  const fetch = {
+    groupId: "q",
+    memberId: "m",
+    shareSessionEpoch: 0,
+    maxRecords: 1,
+    maxWaitMs: 20_000,
+    topics,
+  };
+  cluster.send("worker", coordinator, ["ShareFetch", 1, fetch], () => {});
+  cluster.runFor(12_000);
+  expect(logs.filter(({ event }) => event === "share-state-dropped")).toEqual([]);
+  expect([...(coordinator.process?.data.node.broker.shares.loaded.all() ?? [])]).toHaveLength(1);
+});
+
+test("links: the time of a transfer does not count as a round trip", () => {
+  const { cluster } = start(uniformLinks({}));
+  congest(cluster, cluster.node(1));
+  cluster.runFor(10_000);
+  const { windows } = cluster.node(1).process?.data.node.broker.partitions.replication ?? {};
+  expect(windows?.longestDelays(() => true).roundTripMs).toBeLessThan(200);
+});
+
+test("links: a transaction's marker is not repeated while it waits behind a transfer", () => {
+  const { cluster } = start(uniformLinks({}));
+  const coordinator = coordinatorOf(cluster, "x", 1);
+  cluster.createTopic("marked", 3);
+  const partition = [0, 1, 2].findIndex((each) => cluster.leaderOf("marked", each) !== coordinator);
+  const init = { transactionalId: "x", transactionTimeoutMs: 60_000 };
+  const { producerId, producerEpoch } = cluster.call<InitProducerIdResponse>(
+    coordinator,
+    "InitProducerId",
+    4,
+    init,
+  );
+  cluster.call(coordinator, "AddPartitionsToTxn", 3, {
+    v3AndBelowTransactionalId: "x",
+    v3AndBelowProducerId: producerId,
+    v3AndBelowProducerEpoch: producerEpoch,
+    v3AndBelowTopics: [{ name: "marked", partitions: [partition] }],
+  });
+  congest(cluster, coordinator);
+  // The decision commits after the first transfer, and its marker then waits behind a second one.
+  const end = { transactionalId: "x", producerId, producerEpoch, committed: true };
+  cluster.send("ender", coordinator, ["EndTxn", 3, end], () => {});
+  cluster.runFor(100);
+  const led = [0, 1, 2].findIndex((each) => cluster.leaderOf("large", each) === coordinator);
+  cluster.write("second", "large", led, 900_000);
+  const { peers } = coordinator.process?.data.node.broker.partitions ?? fail("no coordinator");
+  using send = spyOn(peers, "send");
+  cluster.runFor(15_000);
+  expect(send.mock.calls.filter(([, { kind }]) => kind === "transaction")).toHaveLength(1);
 });
 
 test("[system] links: a run that distant replicas cannot store times out, although the links are busy", () => {

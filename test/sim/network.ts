@@ -18,6 +18,15 @@ export interface Link {
   readonly bytesPerMs: number;
   /** The chance that a burst has a loss, which holds up the pipe until TCP's retransmission. */
   readonly stallsPerMille: number;
+  /** The link is full, and also loses up to three retransmissions of such a burst. TCP's measurements show that. */
+  readonly isFull?: boolean;
+}
+
+export interface PipeObserver {
+  /** Runs for each burst that arrives in order, before the message that it completes. */
+  onBytes(count: number): void;
+  /** A burst has arrived, and waits for a lost one. */
+  onOvertake(): void;
 }
 
 export const idealLink: Link = { delayMs: 0, bytesPerMs: Infinity, stallsPerMille: 0 };
@@ -87,6 +96,12 @@ export class Network<Address = number> {
     this.#stalled.clear();
   }
 
+  /** TCP doubles its timeout for each retransmission. */
+  #drawStallMs({ delayMs, isFull }: Link): number {
+    const count = isFull === true ? 1 + this.#random.below(4) : 1;
+    return (retransmitMs + 2 * delayMs) * (2 ** count - 1);
+  }
+
   sendDatagram(from: Address, to: Address, deliver: () => void): void {
     if (this.#random.chance(this.dropPerMille)) return;
     const arrive = (): void => {
@@ -97,9 +112,12 @@ export class Network<Address = number> {
       this.#clock.schedule(this.#latencyMs() * 3, arrive);
   }
 
-  /** `onBytes` runs for each burst that arrives, before the message that it completes. */
-  openPipe(from: Address, to: Address, onBytes?: (count: number) => void): Pipe {
-    const inFlight: { readonly deliver: () => void; hasArrived: boolean }[] = [];
+  openPipe(from: Address, to: Address, observer?: PipeObserver): Pipe {
+    const inFlight: {
+      readonly deliver: () => void;
+      readonly isLost: boolean;
+      hasArrived: boolean;
+    }[] = [];
     let isOpen = true;
     /** When the link will have sent everything so far. */
     let idleAt = 0;
@@ -110,18 +128,21 @@ export class Network<Address = number> {
     const sendBurst = (link: Link, latencyMs: number, bytes: number, then?: () => void): void => {
       const { now } = this.#clock;
       const isLost = link.stallsPerMille > 0 && this.#random.chance(link.stallsPerMille);
-      const stallMs = isLost ? retransmitMs + 2 * link.delayMs : 0;
+      const stallMs = isLost ? this.#drawStallMs(link) : 0;
       // The stalls of bursts that are in flight together overlap.
       idleAt = Math.max(idleAt, now) + bytes / link.bytesPerMs;
       const deliver = (): void => {
-        onBytes?.(bytes);
+        observer?.onBytes(bytes);
         then?.();
       };
-      const burst = { deliver, hasArrived: false };
+      const burst = { deliver, isLost, hasArrived: false };
       inFlight.push(burst);
       this.#clock.schedule(idleAt - now + stallMs + link.delayMs + latencyMs, () => {
         burst.hasArrived = true;
         drain();
+        const [first] = inFlight;
+        const isOvertaking = first?.isLost === true && inFlight.includes(burst);
+        if (isOvertaking && !this.isBlocked(from, to)) observer?.onOvertake();
       });
     };
     return {

@@ -262,6 +262,9 @@ pub const SocketStatistics = extern struct {
     unsent_bytes: f64,
     unacked_bytes: f64,
     busy_us: f64,
+    round_trip_deviation_us: f64,
+    round_trip_min_us: f64,
+    overtaking_segments: f64,
 };
 
 pub const ByteCount = extern struct {

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xb1a1bb1du
+#define PYRALOG_ABI_HASH 0xe6d2959du
 
 typedef int32_t pyralog_status;
 
@@ -380,6 +380,9 @@ struct pyralog_socket_statistics {
   double unsent_bytes;
   double unacked_bytes;
   double busy_us;
+  double round_trip_deviation_us;
+  double round_trip_min_us;
+  double overtaking_segments;
 };
 
 static_assert(offsetof(struct pyralog_socket_statistics, round_trip_us) == 0, "offset");
@@ -389,7 +392,10 @@ static_assert(offsetof(struct pyralog_socket_statistics, retransmitted_segments)
 static_assert(offsetof(struct pyralog_socket_statistics, unsent_bytes) == 32, "offset");
 static_assert(offsetof(struct pyralog_socket_statistics, unacked_bytes) == 40, "offset");
 static_assert(offsetof(struct pyralog_socket_statistics, busy_us) == 48, "offset");
-static_assert(sizeof(struct pyralog_socket_statistics) == 56, "size");
+static_assert(offsetof(struct pyralog_socket_statistics, round_trip_deviation_us) == 56, "offset");
+static_assert(offsetof(struct pyralog_socket_statistics, round_trip_min_us) == 64, "offset");
+static_assert(offsetof(struct pyralog_socket_statistics, overtaking_segments) == 72, "offset");
+static_assert(sizeof(struct pyralog_socket_statistics) == 80, "size");
 
 struct pyralog_byte_count {
   uint32_t bytes;

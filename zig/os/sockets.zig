@@ -50,20 +50,24 @@ const TcpInfo = extern struct {
     snd_mss: u32,
     skipped_20: u32,
     unacked: u32,
-    skipped_28: [40]u8,
+    sacked: u32,
+    skipped_32: [36]u8,
     rtt: u32,
-    skipped_72: [28]u8,
+    rttvar: u32,
+    skipped_76: [24]u8,
     total_retrans: u32,
     skipped_104: [16]u8,
     bytes_acked: u64,
     skipped_128: [16]u8,
     notsent_bytes: u32,
-    skipped_148: [8]u8,
+    min_rtt: u32,
+    skipped_152: u32,
     data_segs_out: u32,
     skipped_160: u64,
     busy_time: u64,
     rwnd_limited: u64,
-    skipped_184: [44]u8,
+    skipped_184: [40]u8,
+    rcv_ooopack: u32,
     snd_wnd: u32,
 
     comptime {
@@ -95,6 +99,11 @@ pub const Statistics = struct {
     unacked_bytes: u32 = 0,
     /// How long bytes were in flight or waiting, except while the peer's receive window was full.
     busy_us: u64 = 0,
+    /// The mean deviation of the round trip, and its lowest value in the last minutes.
+    round_trip_deviation_us: u32 = 0,
+    round_trip_min_us: u32 = 0,
+    /// Received segments that have overtaken a missing one, and sent ones that wait behind one now.
+    overtaking_segments: u32 = 0,
 };
 
 pub fn statistics(socket: i32) Statistics {
@@ -107,6 +116,9 @@ pub fn statistics(socket: i32) Statistics {
         .unsent_bytes = info.notsent_bytes,
         .unacked_bytes = unacked_bytes_of(socket),
         .busy_us = info.busy_time -| info.rwnd_limited,
+        .round_trip_deviation_us = info.rttvar,
+        .round_trip_min_us = info.min_rtt,
+        .overtaking_segments = info.rcv_ooopack +% info.sacked,
     };
 }
 

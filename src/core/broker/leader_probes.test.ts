@@ -16,11 +16,12 @@ class Fixture {
     void this.pings.push([to, "request" in message ? message.request : 0]);
   readonly requests = new PeerRequests(this.env as Environment, {
     send: this.send,
-    watch: () => null,
+    watch: () => ({ idleMs: () => Infinity, delayMs: () => this.delayMs }),
   });
   readonly leaders = new LeaderProbes(this.env, this, () => report);
   currentLeaders: readonly NodeId[] = [one];
   responses = 0;
+  delayMs = 0;
 
   requestMetadata(): void {
     const leaders = () => new Map(this.currentLeaders.map((node) => [node, slot]));
@@ -75,4 +76,16 @@ test("broker: an unreachable leader delays only one response until it responds a
   fixture.pong(one, 2);
   fixture.requestMetadata();
   expect(fixture.responses).toBe(2);
+});
+
+test("broker: a leader whose pong waits behind a transfer is confirmed, and is not unreachable", () => {
+  const fixture = new Fixture();
+  fixture.requestMetadata();
+  fixture.delayMs = 500;
+  fixture.tick(500);
+  expect(fixture.responses).toBe(1);
+  fixture.delayMs = 0;
+  fixture.tick(2 * leaderPingMsMax);
+  fixture.requestMetadata();
+  expect(fixture.responses).toBe(1);
 });

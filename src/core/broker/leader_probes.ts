@@ -7,7 +7,8 @@
 // process closes its client sockets first. Responding with LEADER_NOT_AVAILABLE instead of waiting
 // would make the client wait 100 ms.
 //
-// A leader that times out is not waited for again until it responds.
+// A leader that times out is not waited for again until it responds. A ping that waits behind a transfer
+// does not time out (ADR 360). The transfer shows that the leader is running, so it replaces the pong.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { leaderPingMsMax } from "../../limits/limits.ts";
@@ -21,6 +22,9 @@ import type {
 type Peers = Pick<PeerChannel, "send" | "requests">;
 /** What a pong reports about this node. */
 type Report = () => { readonly deletedStreamCount: number; readonly unreachable: Float64Array };
+
+/** Longer than a round trip, and than it takes to fence a leader that has stopped. */
+const transferMsMin = 500;
 
 export class LeaderProbes implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -56,6 +60,7 @@ export class LeaderProbes implements PartitionFeature {
       const isOverdue = this.#env.now - request.startedAt >= leaderPingMsMax;
       let isConfirmed = true;
       for (const [leader, slot] of leaders()) {
+        if (request.delayMs(leader) >= transferMsMin) responded.add(leader);
         if (responded.has(leader)) continue;
         if (!pinged.has(leader)) {
           this.#peers.send(leader, { kind: "ping", slot, request: request.id });

@@ -8,6 +8,7 @@ import { assert } from "../../base/assert.ts";
 import type { Command, Outcome, QuorumMember } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type MemberId, metadataIndex, type NodeId, none } from "../../base/ids.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import {
   commandBytesMax,
   metadataEntryBytesMax,
@@ -61,6 +62,8 @@ interface IntakeHost {
   effects(): ControlEffects;
   stepRaft(input: RaftInput): void;
   sendToNode(node: NodeId, message: ControlMessage): void;
+  /** Follows the message that was just sent to the node. */
+  watch(node: NodeId): PeerWait;
   logMalformed(from: NodeId, rejection: DecodeRejection): void;
 }
 
@@ -128,11 +131,10 @@ export class CommandIntake {
 
   /** On any node but the controller. `leader` is null if none is known. */
   forward(leader: NodeId | null): void {
-    this.proposals.forward(leader, (proposal) => this.#forward(leader, proposal));
+    this.proposals.forward(leader, (to, proposal) => this.#forward(to, proposal));
   }
 
-  #forward(leader: NodeId | null, { bootId, request, command }: Proposal): boolean {
-    if (leader === null) return false;
+  #forward(leader: NodeId, { bootId, request, command }: Proposal): PeerWait {
     const isRolledBack = command.kind === "register" && this.#host.raft()?.hasLostEntries === true;
     if (isRolledBack)
       this.#host
@@ -147,7 +149,7 @@ export class CommandIntake {
         isRolledBack ? { ...command, failedBoot: command.bootCount } : command,
       ),
     });
-    return true;
+    return this.#host.watch(leader);
   }
 
   /** On the controller. Plans queued proposals until the store is full. */

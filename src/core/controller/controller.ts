@@ -98,6 +98,7 @@ export class ControlNode {
       effects: () => this.#out,
       stepRaft: (input) => this.#stepRaft(input),
       sendToNode: (node, message) => this.#sendToNode(node, message),
+      watch: (node) => this.#transfers.watch(node),
       logMalformed: (from, rejection) => this.#logMalformed(from, rejection),
     });
     this.#proposals = this.#intake.proposals;
@@ -390,6 +391,7 @@ export class ControlNode {
 
   #tick(now: number, wall: number): void {
     assert(now >= this.#now, "monotonic time does not go backward");
+    const elapsedMs = now - this.#now;
     this.#now = now;
     this.#wall = wall;
     this.#intake.tick(now, wall);
@@ -405,7 +407,7 @@ export class ControlNode {
     const rotatesHeartbeats = this.#membership.ring.isEnabled;
     // A controller without a current image could not fence a node.
     const { isLoading } = this.#replica;
-    if (this.#raft !== null) this.#reportTransfers(this.#raft);
+    if (this.#raft !== null) this.#reportTransfers(this.#raft, elapsedMs);
     this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, isLoading });
     this.#membership.sample(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
@@ -415,12 +417,15 @@ export class ControlNode {
     if (origin !== null) this.#join(origin);
   }
 
-  #reportTransfers(raft: Raft): void {
+  #reportTransfers(raft: Raft, elapsedMs: number): void {
+    const { leader } = this;
     if (raft.role === "leader")
       for (const member of this.#transfers.pollFollowers(this.#now, raft.configuration.voters))
         this.#stepRaft({ kind: "member-progress", member });
-    else if (this.#transfers.pollLeader(this.#now, this.leader) && raft.leader !== null)
+    else if (this.#transfers.pollLeader(this.#now, leader) && raft.leader !== null) {
+      if (leader !== null) this.#proposals.postpone(leader, elapsedMs);
       this.#stepRaft({ kind: "member-progress", member: raft.leader });
+    }
   }
 
   /** A controller that is only paused keeps its grace, and loses its role after the election timeout. */

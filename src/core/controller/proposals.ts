@@ -8,6 +8,7 @@ import { assert } from "../../base/assert.ts";
 import type { Command, Outcome } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import { proposalsMax, proposalWaitMs } from "../../limits/limits.ts";
 import type { Index, Term } from "../raft/raft.ts";
 
@@ -43,6 +44,8 @@ interface Forwarded {
   readonly proposal: Proposal;
   readonly leader: NodeId;
   deadline: number;
+  /** Follows the command to the current controller, and postpones `deadline` (ADR 360). */
+  wait: PeerWait | null;
   response: { readonly outcome: Outcome; readonly index: Index } | null;
 }
 
@@ -94,13 +97,21 @@ export class Proposals {
         0,
       );
     for (const [request, forwarded] of this.#forwarded) {
-      if (controller !== null && controller !== forwarded.leader && forwarded.response === null)
+      if (controller !== null && controller !== forwarded.leader && forwarded.response === null) {
         forwarded.deadline = Math.min(forwarded.deadline, now + formerControllerWaitMs);
+        forwarded.wait = null;
+      }
       const isBlocked = isStarved && forwarded.response !== null;
-      if (forwarded.deadline > now && !isBlocked) continue;
+      if (forwarded.deadline + (forwarded.wait?.delayMs() ?? 0) > now && !isBlocked) continue;
       this.#forwarded.delete(request);
       this.#respond(forwarded.proposal, timedOut(isBlocked ? stalledDisk : unknownOutcome), 0);
     }
+  }
+
+  /** A large frame from the controller has been arriving for `ms`. A response or its entry may be behind it. */
+  postpone(controller: NodeId, ms: number): void {
+    for (const forwarded of this.#forwarded.values())
+      if (forwarded.leader === controller) forwarded.deadline += ms;
   }
 
   addPlanned(proposer: Proposer, outcome: Outcome, index: Index, term: Term, applied: Index): void {
@@ -137,17 +148,18 @@ export class Proposals {
   }
 
   /** Forwards local proposals to the controller, and returns other nodes' proposals to them. */
-  forward(leader: NodeId | null, send: (proposal: Proposal) => boolean): void {
+  forward(leader: NodeId | null, send: (to: NodeId, proposal: Proposal) => PeerWait | null): void {
     const unsent: Proposal[] = [];
     for (const proposal of this.waiting.splice(0)) {
       // The next controller makes its own decisions.
       if (proposal.request === internalRequest) continue;
       if (proposal.node !== null) this.#respond(proposal, null, 0);
-      else if (leader !== null && send(proposal))
+      else if (leader !== null)
         this.#forwarded.set(proposal.request, {
           proposal,
           leader,
           deadline: proposal.deadline,
+          wait: send(leader, proposal),
           response: null,
         });
       else unsent.push(proposal);

@@ -22,10 +22,12 @@ export class RaftTransfers {
       receivedBytes: () => 0,
       deliveryTo: (node) => meter().deliveryTo(node),
     };
-    this.#links = new LinkProgress(
-      () => outgoing,
-      () => {},
-    );
+    this.#links = new LinkProgress(() => outgoing, null);
+  }
+
+  /** Follows a command that was just sent to the controller, until its kernel has the command. */
+  watch(node: NodeId): PeerWait {
+    return this.#links.start(node);
   }
 
   /** Call on the leader, right after each heartbeat. */

@@ -34,6 +34,9 @@ const configuredMs = 60_000;
 /** Stands for the retention period in a cluster that limits only the size of its topics. */
 const weekMs = 7 * 86_400_000;
 
+/** Less than the time after which a leader repeats a request, so that a write that never moved is not pending. */
+const pendingIdleMsMax = 1000;
+
 export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   /** Totals since this node started. */
   readonly stats = { rebalances: 0, expirations: 0 };
@@ -42,6 +45,8 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   /** The open connections that have carried a heartbeat of Pyralog's own client. */
   readonly memberConnections = new Set<number>();
   readonly #host: CoordinatorHost;
+  /** The loads and saves without a response, by node and request. A resend must not write its state again. */
+  readonly #shareRequests = new Set<string>();
   #nextResumeAt = 0;
   /** The deleted topics that wait until every shard has finished its scan for the earlier ones. */
   #deleted: { readonly names: Set<string>; readonly ids: Set<TopicId> } | null = null;
@@ -158,6 +163,9 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   ): void {
     const { image, partitions } = this.#host;
     const { group, request } = message;
+    const id = `${from}/${request}`;
+    if (this.#shareRequests.has(id)) return this.#reportPending(from, slot, message);
+    this.#shareRequests.add(id);
     const topicId = image.slotTopic(slot)?.id ?? noTopicId;
     const key = { group, topicId, partition: image.slotPartition(slot) };
     const isRunning = (bootId: number): boolean =>
@@ -174,6 +182,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
           : planSave(shares, operation, key, message);
       },
       (code, result) => {
+        this.#shareRequests.delete(id);
         const outcome =
           typeof result === "number" || result === null
             ? { code: result ?? code, stateId: "", state: null, pages: [] }
@@ -181,11 +190,31 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
         const configsIndex = this.#configured.get(group)?.index ?? 0;
         partitions.peers.send(
           from,
-          shareEnvelope(slot, { kind: "share-state", request, configsIndex, ...outcome }),
+          shareEnvelope(slot, {
+            kind: "share-state",
+            request,
+            configsIndex,
+            isPending: false,
+            ...outcome,
+          }),
         );
       },
       message.owner,
     );
+  }
+
+  /** The leader cannot see this node's other links. If it timed out, it would deliver its running jobs again. */
+  #reportPending(
+    to: NodeId,
+    slot: Slot,
+    { group, request }: { group: string; request: number },
+  ): void {
+    const { now, partitions } = this.#host;
+    const shard = this.slotOf(group);
+    if (shard === undefined || now - partitions.commitProgressAt(shard) >= pendingIdleMsMax) return;
+    const code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS;
+    const outcome = { code, isPending: true, stateId: "", state: null, pages: [], configsIndex: 0 };
+    partitions.peers.send(to, shareEnvelope(slot, { kind: "share-state", request, ...outcome }));
   }
 
   /** The groups of the loaded shards. */

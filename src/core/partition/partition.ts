@@ -298,6 +298,10 @@ export class Partitions {
   isLagging(slot: Slot, node: NodeId): boolean {
     return this.roles.leaderOf(slot)?.isLagging(node) === true;
   }
+  /** See `Leader.progressAt`. */
+  commitProgressAt(slot: Slot): number {
+    return this.roles.leaderOf(slot)?.progressAt ?? -Infinity;
+  }
   /** Whether the partition's uncommitted batches can only wait for an offline replica. */
   isQuorumOffline(slot: Slot): boolean {
     return this.roles.started.isQuorumOffline(slot);

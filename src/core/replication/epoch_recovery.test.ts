@@ -145,9 +145,10 @@ function timeWithGrace(node: Fixture, graceMs: number, begin: () => void, isDone
 
 test.each([
   ["a rack", 0, 500],
-  ["zones", 254, 520],
-  ["65 ms", 380, 760],
-  ["150 ms", 550, 1100],
+  ["zones", 102, 550],
+  ["65 ms", 165, 510],
+  ["150 ms", 250, 500],
+  ["65 ms, after a loss", 380, 760],
 ])("recovery: a silent node is given up by time, not by retries (%s)", (_, graceMs, ms) => {
   const placement = placementOf([
     [0, 1],

@@ -44,6 +44,7 @@ import {
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import type { PeerWait } from "../../base/link_progress.ts";
+import { roundTripMsMax } from "../../contracts/operations/health.ts";
 import { type Evidence, evidenceOf, isAbsenceBelieved } from "./absence.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import {
@@ -293,7 +294,7 @@ export class EpochRecovery {
       this.heldMs = now - this.sentAt;
       return false;
     }
-    const count = this.retryCountOf(idleMs);
+    const count = this.retryCountOf(idleMs, now - this.sentAt);
     this.sentAt = now;
     this.heldMs = 0;
     this.waits.clear();
@@ -318,13 +319,15 @@ export class EpochRecovery {
   }
 
   /**
-   * Outside a rack, each retry waits for a possible retransmission (ADR 360). It counts for the retries that
-   * would have fit into that silence, so that a silent node is given up as soon as in a rack. A late tick
-   * adds nothing, and one lost message is never enough.
+   * Outside a rack, each retry waits for a round trip, or for a retransmission (ADR 360). It counts for the
+   * retries that would have fit into that time, so that a silent node is given up as soon as in a rack. A
+   * transfer or a late tick adds little, and one lost message is never enough.
    */
-  private retryCountOf(idleMs: number): number {
-    const count = Math.min(idleMs, this.heldMs) / this.limits.retryIntervalMs;
-    return Math.min(Math.max(1, count), attemptsMax - 1);
+  private retryCountOf(idleMs: number, elapsedMs: number): number {
+    const { retryIntervalMs } = this.limits;
+    if (this.heldMs < retryIntervalMs) return 1;
+    const ms = Math.min(idleMs + roundTripMsMax, this.heldMs + retryIntervalMs / 10, elapsedMs);
+    return Math.min(ms / retryIntervalMs, attemptsMax - 1);
   }
 
   private countRetries(count: number): void {

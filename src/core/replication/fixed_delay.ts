@@ -5,7 +5,10 @@
 // An operation of `ms` shows that the fixed delay is at most `ms`, and at least what remains after
 // its bytes at a very low rate. The estimate changes only as far as those bounds require.
 
-/** Anything slower counts as a fixed delay, which only lets the write window grow to its limit. */
+/**
+ * Anything slower counts as a fixed delay, which only lets the write window grow to its limit. So a caller that
+ * can measure the time of a transfer leaves that out.
+ */
 const bytesPerMsMin = 8 * 1024;
 
 export class FixedDelay {

@@ -475,6 +475,11 @@ export class Leader {
     return !this.isReleaseUrgent && this.window.length === 0 && this.isAppending;
   }
 
+  /** When the oldest uncommitted batch was appended, or last made progress on a link. -Infinity without one. */
+  get progressAt(): number {
+    return this.window[this.committedCount]?.progressAt ?? -Infinity;
+  }
+
   /** Whether commits have stalled, and the write quorum is not working through a queue either. */
   isBelowQuorum(now: number): boolean {
     if (this.next === this.highWatermark || !this.isAppending || this.isSoleReplica) return false;

@@ -24,6 +24,7 @@
 
 import type { NodeId, Slot } from "../../base/ids.ts";
 import type { PeerWait } from "../../base/link_progress.ts";
+import { roundTripMsMax } from "../../contracts/operations/health.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { FixedDelay } from "./fixed_delay.ts";
 import type { MessageOf, StoreMessage } from "./messages.ts";
@@ -58,8 +59,13 @@ interface Window {
   addedDelayMs: number;
   /** When a probe or its receipt last made progress in a connection. */
   movedAt: number;
-  /** The probe that measures the round trip, with the bytes that may be ahead of it. */
-  timed: { readonly mark: number; readonly at: number; readonly bytes: number } | null;
+  /** The probe that measures the round trip, the bytes that may be ahead of it, and how long they have moved. */
+  timed: {
+    readonly mark: number;
+    readonly at: number;
+    readonly bytes: number;
+    movedMs: number;
+  } | null;
   readonly roundTrip: FixedDelay;
   /** From the last receipt. */
   syncMs: number;
@@ -135,6 +141,7 @@ export class SendWindows {
       window.addedDelayMs = delayMs - window.delayMs;
       window.delayMs = delayMs;
       window.movedAt = now;
+      if (window.timed !== null) window.timed.movedMs += window.addedDelayMs;
     }
   }
 
@@ -227,7 +234,9 @@ export class SendWindows {
     const { timed } = window;
     if (timed === null || message.mark < timed.mark) return;
     window.timed = null;
-    window.roundTrip.observe(now - timed.at, timed.bytes);
+    // However slow the link is, the time of a transfer is no distance.
+    const transferMs = Math.max(0, Math.min(timed.movedMs, now - timed.at) - roundTripMsMax);
+    window.roundTrip.observe(now - timed.at - transferMs, timed.bytes);
   }
 
   /** Requests an update if the mark is pending, unless a probe has just been sent. */
@@ -284,7 +293,12 @@ export class SendWindows {
     effects: ReplicationEffects,
   ): void {
     if (window.sent > window.probed) {
-      window.timed ??= { mark: window.sent, at: now, bytes: window.sent - window.confirmed };
+      window.timed ??= {
+        mark: window.sent,
+        at: now,
+        bytes: window.sent - window.confirmed,
+        movedMs: 0,
+      };
       window.waitingSince = Math.min(window.waitingSince, now);
     }
     const isFollowed = window.wait !== null && this.isProbing(window, now);

@@ -78,6 +78,10 @@ export class InboundConnection implements FrameSink {
     this.#transport.sink.onIdle?.();
   }
 
+  get socket(): Socket<unknown> {
+    return this.#socket;
+  }
+
   /** Reads from the socket directly into the decoder's buffer. */
   readonly #read = (target: Uint8Array, start: number, end: number): number => {
     if (this.#closed) return 0;

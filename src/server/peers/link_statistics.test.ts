@@ -27,6 +27,9 @@ class Connection {
         sentSegments: (this.#sentSegments += step.sentSegments ?? 0) % 2 ** 32,
         retransmittedSegments: (this.#retransmittedSegments += step.retransmittedSegments ?? 0),
         busyMs: (this.#busyMs += step.busyMs ?? 0),
+        roundTripDeviationMs: 0,
+        roundTripMsMin: 2,
+        overtakingSegments: 0,
       };
       const sample = { peer: nodeId(2), connection: this, statistics };
       return elementAt(this.#links.add([sample], (this.#now += 1000)), 0);
@@ -46,6 +49,14 @@ test("link statistics: the rate and the retransmissions cover the last five seco
     retransmittedRatio: 0,
     sentBytes: 1e7,
   });
+});
+
+test("link statistics: a peer whose connection has closed keeps its last round trip", () => {
+  const links = new LinkStatistics();
+  new Connection(links).run(3, { ackedBytes: 10, roundTripMs: 65 });
+  expect(links.add([], 4000)).toMatchObject([
+    { peer: 2, roundTripMs: 65, bytesPerSecond: 0, sentBytes: 30 },
+  ]);
 });
 
 test("link statistics: totals continue across a new connection and the kernel's wraparound", () => {

@@ -24,6 +24,7 @@ import { deliveryOf, statisticsOf } from "../../storage/storage.ts";
 import { verification } from "../config/certificates.ts";
 import { descriptorOf, hasFreeDescriptors } from "../runtime/descriptor.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
+import { Congestion } from "./congestion.ts";
 import {
   type TransportShared,
   type DisconnectReason,
@@ -94,6 +95,7 @@ export class OutboundConnection implements FrameSink {
   /** The attempts that may still follow without a backoff. */
   #redialsLeft = 0;
   #ackedBytes = 0;
+  #congestion = new Congestion();
   /** The last attempt failed with ECONNREFUSED. */
   isRejected = false;
   /** Errors already logged since the connection was last up. */
@@ -320,6 +322,7 @@ export class OutboundConnection implements FrameSink {
     this.isVerified = true;
     this.isSelf = false;
     this.#upSince = performance.now();
+    this.#congestion = new Congestion();
     this.#redialsLeft = 0;
     this.isRejected = false;
     this.#watchName();
@@ -453,14 +456,18 @@ export class OutboundConnection implements FrameSink {
 
   /**
    * With TLS, the kernel's bytes are slightly more than those of the frames, so a frame counts as delivered
-   * a moment late. Without `TCP_INFO`, it counts as delivered once the kernel has taken it.
+   * a moment late. Without `TCP_INFO`, it counts as delivered once the kernel has taken it. `inbound` is
+   * the socket that carries the responses, if that is another one.
    */
-  delivery(): Delivery {
+  delivery(inbound: Socket<unknown> | null): Delivery {
     const statistics = this.#socket && statisticsOf(descriptorOf(this.#socket));
+    const incoming = inbound && statisticsOf(descriptorOf(inbound));
     const { acceptedBytes, pending } = this.outbox;
     return {
       deliveredBytes: acceptedBytes - pending - (statistics?.unackedBytes ?? 0),
       roundTripMs: statistics?.roundTripMs ?? 0,
+      overtakeCount: (statistics?.overtakingSegments ?? 0) + (incoming?.overtakingSegments ?? 0),
+      isFull: statistics !== null && this.#congestion.observe(statistics, performance.now()),
     };
   }
 

@@ -323,7 +323,8 @@ export class PeerTransport implements OutboundOwner, InboundOwner, LinkMeter {
   }
 
   deliveryTo(node: NodeId): Delivery | null {
-    return this.#up.get(node)?.delivery() ?? null;
+    const inbound = this.channel === "request" ? undefined : this.#inbound.get(node);
+    return this.#up.get(node)?.delivery(inbound?.socket ?? null) ?? null;
   }
 
   /** Writes the queued frames, with one write per peer. */

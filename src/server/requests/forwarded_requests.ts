@@ -87,10 +87,7 @@ export class ForwardedRequests implements PeerSink {
   readonly #slices: TimeSlices;
   readonly #peers = new Map<NodeId, PeerState>();
   /** Needs no probes of its own, because any response shows that the peer is alive. */
-  readonly #links = new LinkProgress(
-    () => this.#transport,
-    () => {},
-  );
+  readonly #links = new LinkProgress(() => this.#transport, null);
   #nextId = 1;
 
   /** Adds the `request` channel to `listener`. Unsent responses are charged. */

@@ -3,7 +3,7 @@
 
 import type { NodeId } from "../../../src/base/ids.ts";
 import type { Delivery, LinkMeter } from "../../../src/base/link_progress.ts";
-import type { Pipe } from "../network.ts";
+import type { Link, Pipe } from "../network.ts";
 import type { EventLoop } from "./event_loop.ts";
 import type { SimNode } from "./node.ts";
 
@@ -39,6 +39,7 @@ export class Transport implements LinkMeter {
   /** Outbound connections. Null while dialing. */
   readonly #peers = new Map<NodeId, Connection | null>();
   readonly #receivedBytes = new Map<NodeId, number>();
+  readonly #overtakeCounts = new Map<NodeId, number>();
   /** The peers whose machines have acknowledged bytes since `pollHost`. */
   readonly #acknowledged = new Set<NodeId>();
 
@@ -88,7 +89,10 @@ export class Transport implements LinkMeter {
         const pipe = cluster.network.openPipe(
           addressOf(id, this.#channel),
           addressOf(peer, this.#channel),
-          (count) => this.#onArrival(peer, connection, count),
+          {
+            onBytes: (count) => this.#onArrival(peer, connection, count),
+            onOvertake: () => this.#onOvertake(peer, connection),
+          },
         );
         const connection = { pipe, other, sentBytes: 0, arrivedBytes: 0, deliveredBytes: 0 };
         this.#peers.set(peer, connection);
@@ -97,13 +101,13 @@ export class Transport implements LinkMeter {
     );
   }
 
-  #delayMs(from: NodeId, to: NodeId): number {
+  #linkOf(from: NodeId, to: NodeId): Link {
     const { network } = this.#node.cluster;
-    return network.linkOf(addressOf(from, this.#channel), addressOf(to, this.#channel)).delayMs;
+    return network.linkOf(addressOf(from, this.#channel), addressOf(to, this.#channel));
   }
 
   #roundTripMs(peer: NodeId): number {
-    return this.#delayMs(this.#node.id, peer) + this.#delayMs(peer, this.#node.id);
+    return this.#linkOf(this.#node.id, peer).delayMs + this.#linkOf(peer, this.#node.id).delayMs;
   }
 
   /** The peer's kernel acknowledges the bytes, even if its process is paused. */
@@ -118,9 +122,21 @@ export class Transport implements LinkMeter {
       connection.deliveredBytes = Math.max(connection.deliveredBytes, arrivedBytes);
       this.#acknowledged.add(peer);
     };
-    const delayMs = this.#delayMs(peer, id);
+    const { delayMs } = this.#linkOf(peer, id);
     if (delayMs === 0) acknowledge();
     else cluster.clock.schedule(delayMs, acknowledge);
+  }
+
+  /** The receiver's kernel knows at once, and the sender's from a selective acknowledgment. */
+  #onOvertake(peer: NodeId, { other }: Connection): void {
+    const { id, cluster } = this.#node;
+    other.#countOvertake(id);
+    if (this.#canReach(peer))
+      cluster.clock.schedule(this.#linkOf(peer, id).delayMs, () => this.#countOvertake(peer));
+  }
+
+  #countOvertake(peer: NodeId): void {
+    this.#overtakeCounts.set(peer, (this.#overtakeCounts.get(peer) ?? 0) + 1);
   }
 
   sentBytes(peer: NodeId): number {
@@ -134,7 +150,12 @@ export class Transport implements LinkMeter {
   deliveryTo(peer: NodeId): Delivery | null {
     const connection = this.#peers.get(peer);
     if (!connection) return null;
-    return { deliveredBytes: connection.deliveredBytes, roundTripMs: this.#roundTripMs(peer) };
+    return {
+      deliveredBytes: connection.deliveredBytes,
+      roundTripMs: this.#roundTripMs(peer),
+      overtakeCount: this.#overtakeCounts.get(peer) ?? 0,
+      isFull: this.#linkOf(this.#node.id, peer).isFull === true,
+    };
   }
 
   /** Takes ownership of `bytes`. */

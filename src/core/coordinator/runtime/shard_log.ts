@@ -51,6 +51,7 @@ export interface CoordinatorHost extends Environment {
     | "highWatermarkOf"
     | "endOf"
     | "checkAppend"
+    | "commitProgressAt"
     | "clock"
     | "append"
     | "isOpen"
@@ -91,7 +92,10 @@ interface ShardRequest<S, R, E extends ShardEvent> {
   readonly key: string;
 }
 
-/** How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). */
+/**
+ * How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). The time in which
+ * it is being transferred does not count (ADR 360).
+ */
 const appendTimeoutMs = 5_000;
 /** A shard with less than this uncommitted has no backlog, so a full pool does not stop heartbeats. */
 const backlogBytesMin = 64 * 1024;
@@ -270,13 +274,18 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     return !partitions.disk.isWritable && partitions.isSoleReplica(this.slot);
   }
 
+  get #isCommitOverdue(): boolean {
+    const { now, partitions } = this.#host;
+    if (now - this.#waitingSince < appendTimeoutMs) return false;
+    return now - partitions.commitProgressAt(this.slot) >= appendTimeoutMs;
+  }
+
   tick(): void {
     // This node may be cut off, or its disk may be the only replica and stalled.
     const isWaiting = this.#staged > 0 || this.#awaitsCommit;
     if (!isWaiting) this.#waitingSince = Infinity;
     else this.#waitingSince = Math.min(this.#waitingSince, this.#host.now);
-    if (this.#host.now - this.#waitingSince >= appendTimeoutMs)
-      return this.#unload(ErrorCode.REQUEST_TIMED_OUT);
+    if (this.#isCommitOverdue) return this.#unload(ErrorCode.REQUEST_TIMED_OUT);
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted();
     if (this.#shard !== null && this.#parked.size > 0) this.#admitParked(this.#shard);
     if (this.#shard === null || this.#state !== "loaded") return;

@@ -11,6 +11,7 @@ import { nodeOwner } from "../../../limits/memory_plan.ts";
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
+import type { PeerWait } from "../../../base/link_progress.ts";
 import { logPartition, type PeerRequest } from "../../partition/partition.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
@@ -24,6 +25,8 @@ interface Target {
   leaderEpoch: number;
   /** Monotonic ms. */
   retryAt: number;
+  /** Follows the latest request until its response, and postpones `retryAt` (ADR 360). */
+  wait: PeerWait | null;
 }
 
 interface Delivery {
@@ -128,7 +131,8 @@ export class MarkerSender {
         const slot = topic?.slotOf(partition);
         // A coordinator adds only partitions that it knows, so an unknown one has been deleted.
         if (topic === undefined || slot === undefined) continue;
-        targets.set(slot, { slot, topicId: topic.id, partition, leaderEpoch: none, retryAt: 0 });
+        const topicId = topic.id;
+        targets.set(slot, { slot, topicId, partition, leaderEpoch: none, retryAt: 0, wait: null });
       }
     }
     return targets;
@@ -153,7 +157,8 @@ export class MarkerSender {
         });
       hasLogged ||= isFenced;
       if (code === ErrorCode.NONE || isFenced) delivery.remaining.delete(target.slot);
-      else target.retryAt = this.#host.now + retryBackoffMs;
+      target.retryAt = this.#host.now + retryBackoffMs;
+      target.wait = null;
     }
     this.#finishIfDone(delivery);
   }
@@ -163,15 +168,19 @@ export class MarkerSender {
     if (now >= delivery.stalledAt) this.#moveToStalled(delivery);
     const due: Target[] = [];
     for (const [slot, target] of delivery.remaining) {
+      const retryAt = target.retryAt + (target.wait?.delayMs() ?? 0);
       if (image.slotTopic(slot)?.id !== target.topicId) delivery.remaining.delete(slot);
-      else if (now >= target.retryAt || image.epochOf(slot) !== target.leaderEpoch) {
+      else if (now >= retryAt || image.epochOf(slot) !== target.leaderEpoch) {
         target.leaderEpoch = image.epochOf(slot);
         target.retryAt = now + responseTimeoutMs;
         due.push(target);
       }
     }
-    for (const [leader, partitions] of Map.groupBy(due, ({ slot }) => image.leaderOf(slot)))
+    for (const [leader, partitions] of Map.groupBy(due, ({ slot }) => image.leaderOf(slot))) {
       send(this.#host, leader, delivery.shard, { ...delivery.message, partitions });
+      const wait = this.#host.partitions.peers.watch(leader);
+      for (const target of partitions) target.wait = wait;
+    }
     this.#finishIfDone(delivery);
   }
 

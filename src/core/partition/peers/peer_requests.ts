@@ -54,8 +54,8 @@ export interface PeerRequest {
   send(): void;
   /** Call in the plan's `send`, right after each message that awaits a response. */
   watch(to: NodeId): void;
-  /** The time that the links have added to the request so far, and so to `deadline`. */
-  delayMs(): number;
+  /** The time that the links have added to the request so far, and so to `deadline`, or that one node's has. */
+  delayMs(to?: NodeId): number;
   /** No callback of the plan runs afterward. */
   end(): void;
 }
@@ -119,7 +119,8 @@ export class PeerRequests {
         const wait = this.#channel.watch(to, request.waits.get(to));
         if (wait !== null) request.waits.set(to, wait);
       },
-      delayMs: () => {
+      delayMs: (to) => {
+        if (to !== undefined) return request.waits.get(to)?.delayMs() ?? 0;
         let delayMs = 0;
         for (const wait of request.waits.values()) delayMs = Math.max(delayMs, wait.delayMs());
         return delayMs;

@@ -39,7 +39,10 @@ import { select } from "../select/selectors.ts";
 import type { Supplier, Supplies } from "../select/supplier.ts";
 import { resendMs, type ShareHost, timeoutMs } from "../share_host.ts";
 
-type Response = Omit<ShareMessage<"share-state">, "kind" | "request" | "configsIndex">;
+type Response = Omit<
+  ShareMessage<"share-state">,
+  "kind" | "request" | "configsIndex" | "isPending"
+>;
 /** The fields that loads and saves have in common. */
 type Header = Omit<ShareMessage<"share-load">, "kind" | "bootId" | "awaitsLastSave">;
 type Changes = Pick<ShareMessage<"share-save">, "state" | "pages">;
@@ -428,6 +431,10 @@ export class LoadedPartition {
         request.watch(image.leaderOf(shard));
       },
       onResponse: (_, response: ShareMessage<"share-state">) => {
+        if (response.isPending) {
+          request.deadline = Math.max(request.deadline, this.#host.now + timeoutMs);
+          return;
+        }
         // Stale configs could make a queue that was just declared skip or drop its jobs.
         const isEarly = response.configsIndex > image.index;
         if (response.code === ErrorCode.REBALANCE_IN_PROGRESS && this.#awaitingSince === Infinity) {
