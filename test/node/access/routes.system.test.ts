@@ -54,7 +54,8 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/topics/:topic/delayed-records/cancel": { body: { key: "a" } },
   // The topic cannot erase keys. test/node/http/erasures.test.ts covers one that can.
   "POST /v1/topics/:topic/erasures": { body: { keys: ["a"] }, status: 422 },
-  "GET /v1/topics/:topic/erasures": { query: "key=a", needs: readTopic, status: 422 },
+  // The status needs Read or Delete, so Describe is not enough.
+  "GET /v1/topics/:topic/erasures": { query: "key=a", status: 403 },
   "POST /v1/topics/:topic/search": { body: { text: "1" } },
   "POST /v1/topics/:topic/links": { body: { key: "a" } },
   "DELETE /v1/topics/:topic/records": { query: "partition=0&before=1" },
@@ -74,7 +75,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
       ],
       status: 400,
     },
-    { params: { method: "GetErasure" }, body: { topic: "$" }, needs: readTopic, status: 400 },
+    { params: { method: "GetErasure" }, body: { topic: "$" }, needs: describeTopic, status: 403 },
     { params: { method: "GetMetadata" }, body: { topics: ["$"] }, needs: describeTopic },
     { params: { method: "GetMetadata" }, body: {}, ...listing("Topic") },
   ],

@@ -442,9 +442,7 @@ test("console: erasure is turned on, a key is erased, and a search shows only it
   await dialog.getByRole("textbox").fill("alice");
   await dialog.getByRole("button", { name: "Erase", exact: true }).click();
   await ui.see("Reads of the key no longer return its records");
-  if (process.env["SHOT"]) await ui.page.screenshot({ path: "/tmp/eraseapi/tab.png" });
   await ui.go("/topics/customers?mode=key&filter=alice");
   await ui.see("key erased", topRow());
-  if (process.env["SHOT"]) await ui.page.screenshot({ path: "/tmp/eraseapi/records.png" });
   expect(await rows().getByText("secret").count()).toBe(0);
 });
