@@ -111,6 +111,7 @@ export const keyIndex = struct({
     count: int64,
     bytes: int64,
     cleanedTo: int64,
+    expiredTo: int64.default(-1).tag(0),
   }),
 });
 

@@ -277,6 +277,7 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
     scrubBytesPerSecond: config.storage.scrub_rate,
     scrubIntervalMs: config.storage.scrub_interval_ms,
     erasureIntervalMs: config.storage.erasure_interval_ms,
+    isMergingOff: config.storage.merge_rate === 0,
     durability: config.replication.durability,
     replicationFactor: config.replication.replication_factor,
     writeQuorum: config.replication.write_quorum,

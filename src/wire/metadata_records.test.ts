@@ -257,7 +257,16 @@ const samples: readonly MetadataRecord[] = [
     index: {
       version: { epoch: 3, sequence: 9 },
       runs: [
-        { epoch: 3, sequence: 2 ** 40 + 8, start: 5, end: 9, count: 3, bytes: 4096, cleanedTo: 2 },
+        {
+          epoch: 3,
+          sequence: 2 ** 40 + 8,
+          start: 5,
+          end: 9,
+          count: 3,
+          bytes: 4096,
+          cleanedTo: 2,
+          expiredTo: -1,
+        },
       ],
     },
   },

@@ -97,6 +97,7 @@ const seedRuns = Object.entries({
   machines: "--set machines=3",
   topologies: "--set topology=any",
   links: "--of links",
+  erasure: "--of erasure",
   delays: "--set delays=1",
   "ordered-queue": "--set workloads= --set orderedQueue=1",
   "tracked-queue": "--set workloads= --set trackedQueue=1",
@@ -154,7 +155,7 @@ export const suites: readonly Suite[] = [
   plain.files(
     "sim",
     "simulators",
-    "test/sim/*.test.ts test/sim/{checkers,component,transcripts,workloads}",
+    "test/sim/*.test.ts test/sim/{checkers,component,erasure,transcripts,workloads}",
     inProcess,
   ),
   plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),

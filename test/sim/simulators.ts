@@ -17,6 +17,7 @@ export const simulators = {
   cluster: async (): Promise<Simulate> => (await import("./simulation.ts")).simulate,
   saturation: async (): Promise<Simulate> => (await import("./saturation.ts")).simulate,
   links: async (): Promise<Simulate> => (await import("./links.ts")).simulate,
+  erasure: async (): Promise<Simulate> => (await import("./erasure/simulation.ts")).simulate,
   raft: async (): Promise<Simulate> => (await import("./component/raft/simulation.ts")).simulate,
   replication: async (): Promise<Simulate> =>
     (await import("./component/replication/run.ts")).simulate,

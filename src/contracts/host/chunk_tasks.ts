@@ -105,6 +105,8 @@ export type CleanerTask =
       readonly expiredBelow: number;
       /** These batches are neither mapped nor retained. */
       readonly aborted: readonly AbortedRange[];
+      /** Only an erasure marker supersedes the earlier records of its key (ADR 415). */
+      readonly mapsMarkersOnly?: boolean;
       /** Indexed by `Codec`. */
       readonly compressionLevels: readonly number[];
     }

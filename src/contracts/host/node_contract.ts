@@ -393,6 +393,8 @@ export interface DiskEffects {
    */
   sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
   segmentUsage(): SegmentUsage;
+  /** The time since the earliest erasure deadline that a segment file has not met, or 0 (ADR 83). */
+  erasureOverdueMs(): number;
   /** Changes when the disk completes its oldest request, which a read may be queued after. */
   readProgress(): number;
   /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */

@@ -150,6 +150,11 @@ export type RemoteTask =
       /** Lists a missing or corrupt manifest of the range as it is, instead of failing. */
       readonly keepsUnreadable: boolean;
     }
+  /**
+   * Looks for an object of the partition that its whole remote log `range` does not list, and that an
+   * ancestor uploaded, or this cluster before `metadataIndex`.
+   */
+  | { readonly kind: "find-replaced"; readonly range: RemoteRange; readonly metadataIndex: number }
   /** Lists the markers and claims. "absent": `marker` is not empty, and is missing. */
   | { readonly kind: "probe"; readonly marker: string }
   /** Stores a marker or a claim, and then deletes the `replaced` ones. */
@@ -184,6 +189,8 @@ export type RemoteResult =
   | { readonly kind: "append" | "discard" | "put-marker" | "snapshot" | "open-restore" }
   /** `uncovered` explains why the objects of the retired clusters were kept. */
   | { readonly kind: "cleanup"; readonly uncovered: UncoveredCluster | null }
+  /** The cluster that uploaded such an object, or null. */
+  | { readonly kind: "find-replaced"; readonly cluster: string | null }
   | { readonly kind: "probe"; readonly markers: readonly string[] }
   | { readonly kind: "check"; readonly problem: BucketProblem | null }
   | { readonly kind: "put"; readonly bytes: number; readonly maxTimestamp: number }

@@ -39,6 +39,8 @@ export interface Settings {
   readonly scrubBytesPerSecond?: number;
   readonly scrubIntervalMs?: number;
   readonly erasureIntervalMs?: number;
+  /** With storage.merge_rate=0, the store erases nothing from its segments, and sets no deadlines. */
+  readonly isMergingOff?: boolean;
   /** Durability of topics that do not set their own. */
   readonly durability: "fsync" | "os";
   readonly replicationFactor: number;

@@ -20,6 +20,8 @@ export interface KeyRun extends ChunkId {
   readonly bytes: number;
   /** How far the log had been compacted when the leader read the oldest part of the run. */
   readonly cleanedTo: number;
+  /** The prefix's `expiredTo` at that time, or -1 if it was not recorded. */
+  readonly expiredTo: number;
 }
 
 export interface KeyIndex {

@@ -198,7 +198,16 @@ const commands: ByKind<Command> = {
     index: {
       version: { epoch: 1, sequence: 4 },
       runs: [
-        { epoch: 1, sequence: 2 ** 40 + 3, start: 5, end: 9, count: 3, bytes: 4096, cleanedTo: 2 },
+        {
+          epoch: 1,
+          sequence: 2 ** 40 + 3,
+          start: 5,
+          end: 9,
+          count: 3,
+          bytes: 4096,
+          cleanedTo: 2,
+          expiredTo: 1,
+        },
       ],
     },
   },
@@ -217,7 +226,12 @@ const commands: ByKind<Command> = {
       cleanedTo: 2,
       unreadableAt: 1,
       expiredTo: 7,
-      erasure: { startedAt: 1, markedTo: 9, erasedTo: 3, steps: [{ end: 9, dueAt: 2, metadataIndex: 4 }] },
+      erasure: {
+        startedAt: 1,
+        markedTo: 9,
+        erasedTo: 3,
+        steps: [{ end: 9, dueAt: 2, metadataIndex: 4 }],
+      },
       cleanedAt: 2 ** 41,
     },
     acks: [{ ...incarnation, sequences: [7] }],

@@ -50,6 +50,7 @@ import { DiskWatch } from "./disk_watch.ts";
 import type { Environment } from "./environment.ts";
 import { Erasures } from "./erasure/erasures.ts";
 import { MarkerSearch } from "./erasure/marker_search.ts";
+import { ReplicaChecks } from "./erasure/replica_checks.ts";
 import { type AppendExtras, Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
@@ -232,7 +233,8 @@ export class Partitions {
     this.partitionEnds = features.register(new PartitionEnds(env, this));
     features.register(new KeyVersions(env, this));
     this.markers = features.register(new MarkerSearch(env, this));
-    this.erasures = features.register(new Erasures(env, this));
+    const replicaChecks = features.register(new ReplicaChecks(env, this));
+    this.erasures = features.register(new Erasures(env, this, replicaChecks));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
     const offsets = this.#offsets;

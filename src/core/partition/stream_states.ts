@@ -148,6 +148,13 @@ export class StreamStates {
     this.#env.effects.disk.trim(slot, logStart);
   }
 
+  /** Whether the store is known to have deleted the partition's batches below this offset. */
+  isTrimmedTo(slot: Slot, end: number): boolean {
+    if (this.isStored(slot)) return f64At(this.#logStart, slot) >= end;
+    const isKept = this.isAssigned(slot) || this.#leftovers.get(slot) === true;
+    return u8At(this.#state, slot) === State.closed && !isKept;
+  }
+
   /** Closes the stream without deleting it. Only `reopen` opens it again. */
   hold(slot: Slot): void {
     this.#deferredTrims.delete(slot);

@@ -8,6 +8,7 @@ import { compactionBugs } from "./compaction.ts";
 import { conditionalWriteBugs } from "./conditional_writes.ts";
 import { keyReadBugs } from "./key_reads.ts";
 import { consumerGroupBugs } from "./consumer_groups.ts";
+import { erasureBugs } from "./erasure.ts";
 import { leaseBugs } from "./leases.ts";
 import { linkBugs } from "./links.ts";
 import { portionBugs } from "./leaving.ts";
@@ -79,6 +80,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, diskMistakeBugs),
   ...entries("saturation", 5, saturationBugs),
   ...entries("links", 10, linkBugs),
+  ...entries("erasure", 200, erasureBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

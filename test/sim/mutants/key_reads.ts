@@ -53,7 +53,7 @@ export const scriptedKeyReadBugs: readonly ScriptedBug[] = [
   {
     name: "replaced-tail-is-trusted",
     description: "a read by key searches a tail whose start another reader has dropped",
-    edits: [[`${folder}/key_indexes.ts`, "tail.start <= from ?", "true ?"]],
+    edits: [[`${folder}/key_tail.ts`, "this.start <= start ?", "true ?"]],
     violation: /toEqual/,
     test: [races, "a view does not trust a tail"],
   },

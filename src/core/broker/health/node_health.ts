@@ -355,6 +355,7 @@ export class NodeHealth {
       ...queueProblems(this.#host),
       ...delayProblems(this.#host),
       ...this.#host.partitions.keyPlacement.problems(),
+      ...partitions.erasures.problems(),
     ])
       yield reason(code, "degraded", message, remedy);
     if (this.#isCatchingUp)

@@ -8,7 +8,9 @@ import type {
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { delayTopicOf, fixedDelayConfigs, targetOf } from "../../../contracts/log/delays.ts";
-import { ConfigResource } from "../configs/configs.ts";
+import { keyErasureConfig } from "../../../contracts/operations/keys.ts";
+import { erasureIntervalMs } from "../../../limits/limits.ts";
+import { ConfigResource, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
@@ -36,6 +38,13 @@ const inheritedConfigs: readonly string[] = [
   "unclean.leader.election.enable",
 ];
 
+/** The canceled records of an erased key must leave the delay topic's files as soon as its other records. */
+function erasureConfigsOf({ isErasable, maxCompactionLagMs }: TopicConfigs): [string, string][] {
+  const name = "max.compaction.lag.ms";
+  const lagMs = Math.max(erasureIntervalMs.min, maxCompactionLagMs);
+  return isErasable ? [[name, `${Math.min(lagMs, Number(defaultConfigs.get(name)))}`]] : [];
+}
+
 /** Returns the topic to create. For a delay topic, it fills in what the request has left open. */
 export function withDelayLayout(image: ClusterImage, topic: TopicToCreate): TopicToCreate {
   const target = image.topicByName(targetOf(topic.name) ?? "");
@@ -46,6 +55,7 @@ export function withDelayLayout(image: ClusterImage, topic: TopicToCreate): Topi
     ...fixedDelayConfigs,
     ...defaultConfigs,
     ...inherited,
+    ...erasureConfigsOf(target.configs),
   ]);
   for (const { name, value } of topic.configs) configs.set(name, value);
   const isOpen = topic.assignments.length === 0;
@@ -100,11 +110,16 @@ export function inheritedChangeOf(
   image: ClusterImage,
   topic: string,
   changes: readonly { readonly name: string; readonly value: string | null }[],
+  configs: TopicConfigs,
 ): ConfigChange | null {
   const name = delayTopicOf(topic);
-  const operations = changes
-    .filter((each) => inheritedConfigs.includes(each.name))
-    .map((each) => ({ ...each, operation: each.value === null ? "delete" : "set" }) as const);
+  const derived = erasureConfigsOf(configs)
+    .filter(([config]) => changes.some((each) => [config, keyErasureConfig].includes(each.name)))
+    .map(([config, value]) => ({ name: config, value }));
+  const operations = [
+    ...changes.filter((each) => inheritedConfigs.includes(each.name)),
+    ...derived,
+  ].map((each) => ({ ...each, operation: each.value === null ? "delete" : "set" }) as const);
   if (operations.length === 0 || image.topicByName(name) === undefined) return null;
   return { resource: "topic", name, replace: false, operations };
 }

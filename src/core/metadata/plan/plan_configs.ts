@@ -105,9 +105,9 @@ export function planConfigs(
     }
     const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
     if (topic === undefined) continue;
-    const inherited = inheritedChangeOf(image, topic.name, planned.changes);
-    if (inherited !== null && !all.some(({ name }) => name === inherited.name)) all.push(inherited);
     const configs = image.configs.topicConfigs(planned.after);
+    const inherited = inheritedChangeOf(image, topic.name, planned.changes, configs);
+    if (inherited !== null && !all.some(({ name }) => name === inherited.name)) all.push(inherited);
     records.push(...updatePlacements(image, topic, configs, size));
     if (size.isTooLarge) return tooLargePlan;
     if (topic.configs.isTiered && !configs.isTiered)

@@ -34,8 +34,10 @@ export function planPrefix(image: ClusterImage, command: CommitPrefix): Plan {
 function hasStaleConfigs(image: ClusterImage, pass: CommitPrefix): boolean {
   const configs = image.topicById(pass.topic)?.configs;
   if (configs === undefined || pass.deleteRetentionMs < 0) return false;
+  // A pass that began while the topic was compacted has removed more than markers erase.
+  const hasRule = pass.prefix.erasure === null ? configs.compacts : configs.isErasable;
   return (
-    !configs.compacts ||
+    !hasRule ||
     keepsMore(configs.deleteRetentionMs, pass.deleteRetentionMs) ||
     keepsMore(configs.minCompactionLagMs, pass.minCompactionLagMs)
   );
@@ -68,7 +70,7 @@ function canCommit(
 
   const added = prefix.chunks.filter((chunk) => compareIds(chunk, parent) > 0);
   const isOffload = prefix.isRemote && localEndOf(prefix) === 0;
-  if (added.length > 0 && image.slotTopic(slot)?.compacts === isOffload) return false;
+  if (added.length > 0 && image.slotTopic(slot)?.isCleaned === isOffload) return false;
   const uploaded = chunksBelow(image.remoteLogOf(slot).chunks, prefix.end);
   if (added.length > 0 && isOffload && uploaded.at(-1)?.end !== prefix.end) return false;
   // A node that has registered again may have a new disk.

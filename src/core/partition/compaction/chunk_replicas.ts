@@ -161,6 +161,15 @@ export class ChunkReplicas implements PartitionFeature {
     return this.#hasWriteFailed || this.isComplete(slot);
   }
 
+  /** Whether this node may still have a chunk file that the partition no longer uses here. */
+  hasReplaced(slot: Slot): boolean {
+    const assigned = new Set(this.#assigned(slot).map(keyOf));
+    return [...(this.#files.get(slot) ?? [])].some(
+      ([key, { name }]) =>
+        !isRunId(name) && !assigned.has(key) && !this.#canBeCommitted(slot, name),
+    );
+  }
+
   /** Whether this node's log, which starts at `logStart`, may have records of a chunk that no replica has. */
   isLastCopy(slot: Slot, logStart: number): boolean {
     return this.#keepFor(

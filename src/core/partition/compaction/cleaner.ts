@@ -10,6 +10,7 @@
 // Every log.cleaner.backoff.ms the cleaner visits the partitions that this node leads, one at a time.
 // A visit applies retention, and may turn into a pass. Passes run beside the visits and each other, as
 // many as their key maps allow, so a long pass delays only the passes that need a large map too.
+// The passes of erasable topics (ADR 415) have a lane of their own, because they are long and map few keys.
 // A visit whose retention needs many reads becomes a scan. Scans also run beside the visits, in round
 // robin with one read each.
 //
@@ -25,6 +26,7 @@ import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { nodeOwner } from "../../../limits/memory_plan.ts";
 import {
   compareIds,
+  type ErasureProgress,
   localEndOf,
   type Prefix,
   type TombstoneAge,
@@ -73,6 +75,10 @@ interface PartitionLogs {
     readonly io: RemoteIo;
     readonly uploader: { needsPrefix(slot: Slot): boolean };
   };
+  readonly erasures: {
+    progressOf(slot: Slot, stored: ErasureProgress | null): ErasureProgress;
+    hasUnstoredProgress(slot: Slot): boolean;
+  };
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
   expire(slot: Slot, logStart: Offset, limits: RetentionLimits): void;
@@ -81,7 +87,7 @@ interface PartitionLogs {
 /** `producers` is null if the queue had no room for the snapshot, which is then read again. */
 type QueuedOffload = Omit<Offload, "producers"> & { readonly producers: Uint8Array | null };
 
-/** The state of a partition that is compacted, tiered or has chunks. */
+/** The state of a partition that is compacted, erasable, tiered or has chunks. */
 interface Cleaned {
   readonly tail: Readonly<DirtyTail>;
   /** The offload that is queued or running. */
@@ -89,6 +95,8 @@ interface Cleaned {
   pass: Pass | null;
   /** When the first chunk was last known to hold no deleted batch that is due for erasure, in Unix ms. */
   erasedAt: number;
+  /** A pass is overdue until it has reached this offset. Raised by `expedite`. */
+  expeditedTo: number;
 }
 type Led = LedPartition & Cleaned;
 
@@ -101,6 +109,8 @@ interface Lane {
 /** Passes with a small key map, and the fraction of the memory for key maps that each gets. */
 const smallPassesMax = 4;
 const smallMapFraction = 1 / 32;
+/** They get a small map too. */
+const erasurePassesMax = 2;
 /** The rest of the `background` pool is for batches, producer state, uploads and searches. */
 const mapPoolFraction = 15 / 32;
 /** The most that the producer snapshots of queued offloads take of the pool. */
@@ -167,6 +177,8 @@ export class Cleaner implements PartitionFeature, PassHost {
   readonly #passes = new Map<Slot, Pass>();
   readonly #small: Lane = { running: new Set(), waiting: new Set() };
   readonly #large: Lane = { running: new Set(), waiting: new Set() };
+  readonly #erasing: Lane = { running: new Set(), waiting: new Set() };
+  readonly #lanes = [this.#large, this.#small, this.#erasing];
   /** The visits that have become scans, until they end or start a pass. One of them may read. */
   readonly #scans = new Set<Led>();
   #readingScan: Led | null = null;
@@ -187,7 +199,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   /**
    * Returns the end of the completed passes, the estimated size of the tail, the progress of a running
    * pass from 0 to 1, and why the last attempt failed or left a batch uncompacted. Null unless this
-   * node leads the partition and it is compacted.
+   * node leads the partition and it is compacted or erasable.
    */
   describe(slot: Slot): {
     firstDirtyOffset: number;
@@ -196,7 +208,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     error: JobError;
   } | null {
     const led = this.#scheduler.led.get(slot);
-    if (led?.topic.compacts !== true) return null;
+    if (led?.topic.isCleaned !== true) return null;
     const dirtyBytes = Math.round(led.tail.cleanableBytes + led.tail.activeBytes);
     const progress = this.#passes.get(slot)?.progress ?? null;
     const { unreadableAt } = this.env.image.prefixOf(slot);
@@ -244,6 +256,20 @@ export class Cleaner implements PartitionFeature, PassHost {
     return delayMs;
   }
 
+  /** How long a record may wait for a pass. An erasure always has a deadline. */
+  #lagMsOf({ slot, topic, expeditedTo }: Led): number {
+    if (expeditedTo > dirtyStartOf(this.env, slot)) return 0;
+    const { isErasable, maxCompactionLagMs } = topic.configs;
+    return isErasable ? erasureIntervalOf(this.env, topic) : maxCompactionLagMs;
+  }
+
+  /** Compacts the partition up to `end` without waiting for its configs to call for that. */
+  expedite(slot: Slot, end: number): void {
+    const led = this.#scheduler.led.get(slot);
+    if (led === undefined) return;
+    led.expeditedTo = Math.max(led.expeditedTo, Math.min(end, this.highWatermarkOf(slot)));
+  }
+
   onChange(slot: Slot): void {
     const { image } = this.env;
     const topic = image.slotTopic(slot);
@@ -251,20 +277,21 @@ export class Cleaner implements PartitionFeature, PassHost {
     const { chunks, tombstones, version } = image.prefixOf(slot);
     if (tombstones.length > 0 && !this.#appliedAt.has(version)) this.#newVersions.add(version);
     if (topic === undefined || !this.#logs.isOpen(slot)) return this.#remove(led);
-    if (!topic.compacts && chunks.length === 0 && !image.isTiered(slot) && !this.#hasGarbage(led))
+    if (!topic.isCleaned && chunks.length === 0 && !image.isTiered(slot) && !this.#hasGarbage(led))
       return this.#remove(led);
     const start = image.tailStartOf(slot);
     const highWatermark = this.#logs.highWatermarkOf(slot);
     if (led !== undefined) return led.tail.advanceTo(start, highWatermark);
     const tail = new DirtyTail(start, highWatermark);
-    this.#scheduler.add(slot, topic, { tail, offload: null, pass: null, erasedAt: this.env.wall });
+    const erasedAt = this.env.wall;
+    this.#scheduler.add(slot, topic, { tail, offload: null, pass: null, erasedAt, expeditedTo: 0 });
   }
 
   /** No queue moves once the last partition is gone. */
   #remove(led: Led | undefined): void {
     if (led === undefined) return;
     this.#setOffload(led, null);
-    for (const { waiting } of [this.#small, this.#large]) waiting.delete(led);
+    for (const { waiting } of this.#lanes) waiting.delete(led);
     this.#scheduler.remove(led.slot);
   }
 
@@ -342,7 +369,7 @@ export class Cleaner implements PartitionFeature, PassHost {
 
   /** Whether a job is running that is neither in a lane nor a scan. */
   get #isBusy(): boolean {
-    const passCount = this.#small.running.size + this.#large.running.size;
+    const passCount = this.#lanes.reduce((sum, { running }) => sum + running.size, 0);
     return this.#scheduler.jobCount > passCount + this.#scans.size;
   }
 
@@ -351,6 +378,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   }
 
   #hasCapacity(lane: Lane): boolean {
+    if (lane === this.#erasing) return lane.running.size < erasurePassesMax;
     return lane.running.size < (lane === this.#small ? smallPassesMax : this.#threads);
   }
 
@@ -358,9 +386,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   #startNextJob(): void {
     const scheduler = this.#scheduler;
     if (this.#isBusy) return;
-    const lane = [this.#large, this.#small].find(
-      (each) => each.waiting.size > 0 && this.#hasCapacity(each),
-    );
+    const lane = this.#lanes.find((each) => each.waiting.size > 0 && this.#hasCapacity(each));
     const prefersOffload = this.#lastJob === "visit" || (scheduler.queue.size === 0 && !lane);
     const offloaded = prefersOffload ? scheduler.next(this.#offloads) : undefined;
     if (offloaded?.offload) return this.#startOffload(offloaded, offloaded.offload);
@@ -374,7 +400,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     this.#lastJob = "visit";
     this.#scheduler.start(led, {
       steps: this.#visit(led, appliesRetention),
-      isStale: () => led.pass !== null && (led.pass.isStale || !led.topic.compacts),
+      isStale: () => led.pass !== null && (led.pass.isStale || !hasSameRule(led.topic, led.pass)),
       cleanup: this.#endVisit(led),
       backoffMs: (failures) =>
         exponentialBackoffMs(this.#backoffMs, failures - 1, backoffVisitsMax * this.#backoffMs),
@@ -416,7 +442,7 @@ export class Cleaner implements PartitionFeature, PassHost {
       if (error !== null) return error;
     }
     const { isRemote, chunks } = this.env.image.prefixOf(slot);
-    if (!topic.compacts && (isRemote || chunks.length === 0)) return null;
+    if (!topic.isCleaned && (isRemote || chunks.length === 0)) return null;
     if (appliesRetention && topic.deletes && !isRemote) {
       yield* this.#measureForRetention(led);
       for (const retention of topic.retentionParts) {
@@ -484,17 +510,19 @@ export class Cleaner implements PartitionFeature, PassHost {
     const isSmall = !isRemote && totalBytes(chunks) <= this.limits.chunkBytes;
     const prefersSmall = keyBytes <= smallBytes || (isSmall && !this.#hasCapacity(this.#large));
     const hasFewAborted = abortedBytes <= (smallMapFraction * poolBytes) / 2;
-    const lane = prefersSmall && (hasFewAborted || topic.internal) ? this.#small : this.#large;
+    const compacting =
+      prefersSmall && (hasFewAborted || topic.internal) ? this.#small : this.#large;
+    const lane = topic.configs.isErasable && hasFewAborted ? this.#erasing : compacting;
     // The coordinators' topics must not wait behind the passes that a client causes.
     const isExtra = topic.internal && lane === this.#small && lane.running.size === smallPassesMax;
     if (!this.#hasCapacity(lane) && !isExtra) {
       lane.waiting.add(led);
       return null;
     }
-    for (const each of [this.#small, this.#large]) each.waiting.delete(led);
+    for (const each of this.#lanes) each.waiting.delete(led);
     lane.running.add(slot);
     this.#scans.delete(led);
-    const mapBytes = lane === this.#small ? smallBytes : largeBytes;
+    const mapBytes = lane === this.#large ? largeBytes : smallBytes;
     const memory = new JobMemory(budgets.background, {
       fixedBytes: Math.ceil(Math.min(mapBytes, keyBytes)) + abortedBytes,
       ordinaryBytes: ordinaryReadCount * readBytesOf(this.env),
@@ -564,14 +592,15 @@ export class Cleaner implements PartitionFeature, PassHost {
     led.lastWritten = pass.lastWritten ?? led.lastWritten;
     led.pass = null;
     yield* pass.end();
-    for (const each of [this.#passes, this.#small.running, this.#large.running]) each.delete(slot);
+    this.#passes.delete(slot);
+    for (const { running } of this.#lanes) running.delete(slot);
   }
 
-  /** Committing the same chunks again frees those of a failed pass and saves the tombstone ages. */
+  /** Committing the same chunks again frees those of a failed pass, and saves tombstone ages and erasures. */
   #needsNewVersion(led: Led): boolean {
     const { image, now } = this.env;
     const { version } = image.prefixOf(led.slot);
-    if (this.#hasGarbage(led)) return true;
+    if (this.#hasGarbage(led) || this.#logs.erasures.hasUnstoredProgress(led.slot)) return true;
     return now - (this.#appliedAt.get(version) ?? now) >= ageCommitIntervalMs;
   }
 
@@ -588,14 +617,15 @@ export class Cleaner implements PartitionFeature, PassHost {
   }
 
   /** The leader of a striped partition may store none of it, so it extrapolates from samples. */
-  *#measureInherited({ slot, topic, tail }: Led): Steps<JobError> {
+  *#measureInherited(led: Led): Steps<JobError> {
     const { image } = this.env;
+    const { slot, tail } = led;
     const from = Math.max(tail.start, image.logStartOf(slot));
     const limit = offset(tail.inheritedTo);
     const { cleanedAt, dirtyStart } = image.prefixOf(slot);
     // A CreateTime may be far in the past, so the tail counts as no older than the last pass. But a
     // pass can leave older records, for which a deadline must hold and an incomplete pass must go on.
-    const hasDeadline = topic.configs.maxCompactionLagMs < Number.MAX_SAFE_INTEGER;
+    const hasDeadline = this.#lagMsOf(led) < Number.MAX_SAFE_INTEGER;
     const sample = yield* sampleSize(this.reads, slot, from, limit, image.offsetGapsOf(slot));
     if (sample.kind !== "sampled") return sample.kind === "failed" ? sample.reason : null;
     const since = Math.max(hasDeadline || dirtyStart >= 0 ? 0 : cleanedAt, sample.firstTimestamp);
@@ -642,11 +672,13 @@ export class Cleaner implements PartitionFeature, PassHost {
     const { image, now } = this.env;
     const { slot, topic, tail } = led;
     const { configs } = topic;
-    if (!configs.compacts || this.#threads === 0) return null;
+    if (!topic.isCleaned || this.#threads === 0) return null;
+    // A pass records its markers there, and the next visit stores it.
+    if (configs.isErasable && image.prefixOf(slot).erasure === null) return null;
     const erasesFirst = yield* this.#isErasureDue(led);
     // What rolls now is cleaned in the next round, which gives caught-up consumers time to read it.
     let limit = tail.rolledTo;
-    tail.rollIfDue(topic, this.#logs.highWatermarkOf(slot), now);
+    tail.rollIfDue(topic, this.#logs.highWatermarkOf(slot), now, this.#lagMsOf(led));
     this.#hasMoreWork ||= tail.rolledTo > limit;
     // An interrupted pass had rolled this before.
     if (image.prefixOf(slot).dirtyStart >= 0) limit = tail.rolledTo;
@@ -668,11 +700,14 @@ export class Cleaner implements PartitionFeature, PassHost {
     const bytesBelow = (end: number): number => (end > tail.start ? tail.bytesBelow(end) : 0);
     const isDirty =
       prefix.dirtyStart >= 0 ||
-      bytesBelow(limit) >
-        configs.minCleanableRatio * (bytesBelow(limit) + totalBytes(prefix.chunks));
-    const isOverdue = limit > tail.start && now - tail.cleanableSince >= configs.maxCompactionLagMs;
+      (configs.compacts &&
+        bytesBelow(limit) >
+          configs.minCleanableRatio * (bytesBelow(limit) + totalBytes(prefix.chunks)));
+    const isOverdue = limit > tail.start && now - tail.cleanableSince >= this.#lagMsOf(led);
     const retentionMs = configs.deleteRetentionMs + this.reads.prefix.lease.leaseMsOf(slot);
-    const expired = expiredOf(this.agesOf(prefix), retentionMs, this.highWatermarkOf(slot));
+    // Ages can remain from when an erasable topic was compacted.
+    const ages = configs.isErasable ? [] : this.agesOf(prefix);
+    const expired = expiredOf(ages, retentionMs, this.highWatermarkOf(slot));
     if (!isDirty && !isOverdue && expired.length === 0 && !erasesFirst) return null;
     if (image.localStartOf(slot) > image.logStartOf(slot)) {
       // What is downloaded is cleaned before more follows, and the tail comes last.
@@ -736,11 +771,19 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (error !== null) return error;
     const { deleteRetentionMs = -1, minCompactionLagMs = -1 } = led.pass?.plan.configs ?? {};
     const reasons = { deleteRetentionMs, minCompactionLagMs };
+    // The progress tells the controller that a pass has followed the rule of an erasable topic.
+    const { isErasable } = led.pass?.plan.configs ?? led.topic.configs;
+    const erasure = isErasable ? this.#logs.erasures.progressOf(led.slot, draft.erasure) : null;
     const command = { kind: "commit-prefix", parent: draft.version, acks, ...reasons } as const;
     return yield* this.#scheduler.commit(
       led,
-      (name, version) => ({ ...command, ...name, prefix: { ...draft, version } }),
+      (name, version) => ({ ...command, ...name, prefix: { ...draft, erasure, version } }),
       () => this.env.image.prefixOf(led.slot).version,
     );
   }
+}
+
+/** Whether the topic still removes records by the rule that the pass follows. */
+function hasSameRule({ configs }: Led["topic"], { plan }: Pass): boolean {
+  return plan.configs?.isErasable === true ? configs.isErasable : configs.compacts;
 }

@@ -84,11 +84,11 @@ export class DirtyTail {
     return this.cleanableBytes * ((end - this.start) / (this.rolledTo - this.start));
   }
 
-  /** Rolls by segment.bytes, segment.ms and max.compaction.lag.ms (KIP-354). */
-  rollIfDue({ configs, internal }: Topic, highWatermark: number, now: number): void {
+  /** Rolls by segment.bytes, segment.ms and `lagMs`, the longest wait for a pass (KIP-354). */
+  rollIfDue({ configs, internal }: Topic, highWatermark: number, now: number, lagMs: number): void {
     assert(this.rolledTo <= highWatermark, "only committed records are rolled");
     const segmentMs = Math.min(configs.segmentMs, internal ? coordinatorSegmentMsMax : Infinity);
-    const isOld = now - this.#activeSince >= Math.min(segmentMs, configs.maxCompactionLagMs);
+    const isOld = now - this.#activeSince >= Math.min(segmentMs, lagMs);
     if (!isOld && this.activeBytes < configs.segmentBytes) return;
     this.rolledTo = highWatermark;
     this.cleanableBytes += this.activeBytes;

@@ -18,6 +18,9 @@
 // 2. The next leader decodes the batch. If it let that tombstone expire, the value would be back.
 // 3. So it moves `dirtyStart` back to the batch, and those tombstones age once they are mapped again.
 //
+// The pass of an erasable topic maps only its erasure markers, which never expire (ADR 415). Without one,
+// it moves the tail into chunks and leaves the older chunks alone.
+//
 // Invariants: every step leaves a log that replays to the same table; a record is dropped only in
 // favor of one that is synced on a write quorum; a tombstone starts to age only after the last step,
 // when its key has no older record.
@@ -40,6 +43,7 @@ import {
   totalBytes,
   withLocalPart,
 } from "../../../contracts/log/prefix.ts";
+import { release11Level } from "../../../contracts/operations/features.ts";
 import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
 import { hasTooManyChunks, hasTooManyRanges, type Topic } from "../../metadata/metadata.ts";
 import type { Throttle } from "../../replication/replication.ts";
@@ -108,6 +112,8 @@ type Commit = (draft: Prefix, acks: readonly ChunkAck[]) => Steps<JobError>;
 
 /** The chunks of a large partition grow instead, so that their list stays short. */
 const chunksMax = 256;
+/** A pass without erasure markers reads old chunks only to join this many small ones. */
+const absorbedChunksMin = 16;
 const chunksPerStep = 4;
 /** A step also ends after it has read this many times its size, which an interruption would repeat. */
 const readsPerStep = 4;
@@ -211,6 +217,16 @@ export class Pass {
     this.#memory.release();
   }
 
+  get #erases(): boolean {
+    return this.plan.configs?.isErasable === true;
+  }
+
+  /** Whether the map may remove a record from the older chunks. */
+  get #hasKeys(): boolean {
+    const needsMarker = this.#erases && this.#parent.unreadableAt < 0;
+    return needsMarker ? this.#tombstones.end > 0 : this.#mappedTo > this.#mappedFrom;
+  }
+
   get #logStart(): number {
     return this.#host.env.image.logStartOf(this.plan.slot);
   }
@@ -269,6 +285,7 @@ export class Pass {
       recordsMax: limit - this.#mappedFrom,
       expiredBelow: expired.at(-1)?.end ?? 0,
       aborted,
+      mapsMarkersOnly: this.#erases,
       compressionLevels: Object.values(Codec).map((codec) => topic.compressionLevel(codec)),
     });
     return begun.kind === "error" ? begun.message : null;
@@ -319,7 +336,9 @@ export class Pass {
   get #absorbedFrom(): number {
     const { chunks } = this.#draft;
     const count = absorbedCount(chunks, this.#mappedBytes, this.#chunkBytes, this.#snapshotBytes);
-    return chunks.at(-count - 1)?.end ?? 0;
+    const keepsAll =
+      this.#erases && !this.#hasKeys && count < absorbedChunksMin && chunks.length < chunksMax;
+    return chunks.at(keepsAll ? -1 : -count - 1)?.end ?? 0;
   }
 
   /** Maps up to `tailBytesMax` of the tail, and the dirty part of the prefix before it. */
@@ -349,8 +368,10 @@ export class Pass {
 
   /** Visits the chunks below `filteredFrom` in offset order. */
   *#rewrite(filteredFrom: number): Steps<JobError> {
-    const { expired, erasesFirst } = this.plan;
-    const hasKeys = this.#mappedTo > this.#mappedFrom;
+    const { expired } = this.plan;
+    const hasKeys = this.#hasKeys;
+    // No read returns the batches below the log start offset, and they may have an erased key.
+    const erasesFirst = this.plan.erasesFirst || (this.#erases && hasKeys && this.#logStart > 0);
     const { cleanedTo } = this.#draft;
     for (let from = 0; ;) {
       const start = Math.max(from, this.#logStart);
@@ -578,11 +599,15 @@ export class Pass {
     const added = addTombstones(ages, this.#tombstones.start, end, highWatermark, isFull);
     // A pass with keys has visited every chunk below `mappedTo`, so that batch is readable or gone.
     const isResolved =
-      this.#mappedTo > this.#mappedFrom &&
-      orInfinity(unreadableAt) < Math.min(this.#mappedTo, this.#firstUnreadable);
+      this.#hasKeys && orInfinity(unreadableAt) < Math.min(this.#mappedTo, this.#firstUnreadable);
     const dirtyStart = isResolved ? unreadableAt : this.#mappedTo;
+    const isRecorded = host.env.image.featureLevel >= release11Level;
+    const { erasure, expiredTo } = this.#parent;
+    const markedTo = Math.max(erasure?.markedTo ?? 0, this.#tombstones.end);
     return yield* this.#commitStep({
-      tombstones: added,
+      tombstones: this.#erases ? [] : added,
+      erasure: erasure && { ...erasure, markedTo },
+      expiredTo: isRecorded ? Math.max(expiredTo, expiredBelow) : expiredTo,
       dirtyStart: dirtyStart < this.#draft.end ? dirtyStart : -1,
       cleanedTo: 0,
       unreadableAt: isResolved ? -1 : unreadableAt,

@@ -138,7 +138,7 @@ export class PrefixReads {
     return entry && { ...entry, end: Math.min(entry.end, end) };
   }
 
-  /** Coordinators and the cleaner rely on a compacted topic's prefix having no aborted records. */
+  /** Coordinators and the cleaner rely on a cleaned topic's prefix having no aborted records. */
   #query(
     slot: Slot,
     chunk: Chunk,
@@ -148,7 +148,7 @@ export class PrefixReads {
   ): Steps<ChunkRead | "replaced"> {
     const { image } = this.#env;
     if (!this.isInBucket(slot, query.from)) return this.#read(slot, chunk, query);
-    const isCommittedOnly = skipsAborted || image.slotTopic(slot)?.compacts === true;
+    const isCommittedOnly = skipsAborted || image.slotTopic(slot)?.isCleaned === true;
     const from = Math.max(query.from, image.logStartOf(slot));
     return this.#remote.read(
       slot,

@@ -13,6 +13,7 @@ import { Signal, type Steps } from "../../../base/steps.ts";
 import type { ChunkName } from "../../../contracts/host/chunk_tasks.ts";
 import { type KeyRun, runOffsetsMax, toRunId } from "../../../contracts/log/key_index.ts";
 import { compareIds, localEndOf } from "../../../contracts/log/prefix.ts";
+import { release11Level } from "../../../contracts/operations/features.ts";
 import type { Holding } from "../../../limits/budget.ts";
 import { nodeOwner } from "../../../limits/memory_plan.ts";
 import { portionOf } from "../../../limits/portions.ts";
@@ -21,7 +22,7 @@ import { elementAt } from "../../../base/arrays.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { ChunkOffers } from "../compaction/chunk_offers.ts";
 import type { ChunkReplicas } from "../compaction/chunk_replicas.ts";
-import { type Environment, logPartition } from "../environment.ts";
+import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
 import type { Features, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
 import type { RecordScan, RecordScans } from "../record_scan.ts";
@@ -50,6 +51,9 @@ interface State {
   /** Builds take turns with merges, and those of old ranges with those of the tail. */
   hasBuilt: boolean;
   hasRebuilt: boolean;
+  /** Runs from before the prefix's `expiredTo` had this value are built again. It rises once per erasure interval. */
+  purgeTo: number;
+  purgeInterval: number;
 }
 
 type Led = LedPartition & State;
@@ -57,7 +61,7 @@ type Led = LedPartition & State;
 /** Writes a run from `start` on. Returns the rest of its description, or an error. */
 interface RunJob {
   readonly start: number;
-  write(writer: RunWriter): Steps<Pick<KeyRun, "end" | "cleanedTo"> | string>;
+  write(writer: RunWriter): Steps<Pick<KeyRun, "end" | "cleanedTo" | "expiredTo"> | string>;
 }
 
 interface KeyIndexStatus {
@@ -80,6 +84,7 @@ const tailPoolFraction = 1 / 8;
 /** What a job holds of its entries, in the `background` pool. */
 const jobBytes = 8 * 1024 * 1024;
 const backoffMsMax = 60_000;
+const purgeCheckMs = 1000;
 
 export class KeyIndexes implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -94,6 +99,9 @@ export class KeyIndexes implements PartitionFeature {
   /** Least recently used first. */
   readonly #tails = new Map<Slot, { readonly tail: KeyTail; readonly memory: Holding }>();
   #tailBytes = 0;
+  /** The partitions whose runs have digests of deleted keys until the next erasure interval. */
+  readonly #awaitingPurge = new Set<Led>();
+  #purgeCheckAt = 0;
 
   constructor(env: Environment, logs: Logs) {
     this.#env = env;
@@ -216,6 +224,8 @@ export class KeyIndexes implements PartitionFeature {
       unindexedBytes: 0,
       hasBuilt: false,
       hasRebuilt: false,
+      purgeTo: -1,
+      purgeInterval: -1,
     });
     features.attach(slot, this);
     this.#indexLargeTail(slot);
@@ -260,12 +270,50 @@ export class KeyIndexes implements PartitionFeature {
     const scheduler = this.#scheduler;
     this.ticked.notify();
     for (const offers of this.#offers.values()) offers.tick();
+    if (this.#awaitingPurge.size > 0) this.#queuePurges();
     if (scheduler.queue.size === 0 || !this.#logs.chunks.isListed) return;
     scheduler.tick();
     for (let left = scheduler.queue.size; left > 0 && scheduler.jobCount < jobsMax; left -= 1) {
       const led = scheduler.next();
       if (led !== undefined) this.#visit(led);
     }
+  }
+
+  #queuePurges(): void {
+    const { now } = this.#env;
+    if (now < this.#purgeCheckAt) return;
+    this.#purgeCheckAt = now + purgeCheckMs;
+    for (const led of this.#awaitingPurge) {
+      const isCurrent = this.#scheduler.led.get(led.slot) === led;
+      if (isCurrent && this.#intervalOf(led) === led.purgeInterval) continue;
+      this.#awaitingPurge.delete(led);
+      if (isCurrent) this.#scheduler.queue.add(led);
+    }
+  }
+
+  #intervalOf({ topic }: Led): number {
+    return Math.floor(this.#env.wall / erasureIntervalOf(this.#env, topic));
+  }
+
+  /** Returns a run that is due to lose the digests of the keys whose tombstones have expired (ADR 417). */
+  #findPurgeable(led: Led): KeyRun | undefined {
+    const olderThan = (expiredTo: number) =>
+      this.#runsOf(led.slot).find((run) => run.count > 0 && run.expiredTo < expiredTo);
+    const expiredTo = this.#expiredTo(led);
+    if (!this.#env.image.isCompacted(led.slot) || olderThan(expiredTo) === undefined)
+      return undefined;
+    if (this.#intervalOf(led) !== led.purgeInterval && expiredTo > led.purgeTo) {
+      led.purgeInterval = this.#intervalOf(led);
+      led.purgeTo = expiredTo;
+    }
+    const run = olderThan(led.purgeTo);
+    if (run === undefined) this.#awaitingPurge.add(led);
+    return run;
+  }
+
+  #expiredTo({ slot }: Led): number {
+    const { image } = this.#env;
+    return image.featureLevel >= release11Level ? image.prefixOf(slot).expiredTo : -1;
   }
 
   #visit(led: Led): void {
@@ -296,7 +344,10 @@ export class KeyIndexes implements PartitionFeature {
     const { slot, reads } = led;
     const runs = this.#runsOf(slot);
     const logStart = this.#env.image.logStartOf(slot);
-    const old = runs.find((run) => reads.isLost(run)) ?? findStale(runs, this.#cleanedTo(led));
+    const old =
+      runs.find((run) => reads.isLost(run)) ??
+      findStale(runs, this.#cleanedTo(led)) ??
+      this.#findPurgeable(led);
     const start = this.#endOf(slot);
     const end = this.#logs.highWatermarkOf(slot);
     const isTailDue = this.#isTailDue(led) && start < end;
@@ -317,6 +368,7 @@ export class KeyIndexes implements PartitionFeature {
 
   #build(led: Led, start: number, limit: number): RunJob {
     const cleanedTo = this.#cleanedTo(led);
+    const expiredTo = this.#expiredTo(led);
     const countMax = builtRunFactor * this.#offsetsPerRun;
     const target = Math.min(limit, start + runOffsetsMax);
     function* write(writer: RunWriter): ReturnType<RunJob["write"]> {
@@ -335,7 +387,7 @@ export class KeyIndexes implements PartitionFeature {
       }
       // The rest may have few records of any size.
       if (end < limit) led.unindexedBytes = runLogBytes;
-      return (yield* writer.write(pairs, true)) ?? { end, cleanedTo };
+      return (yield* writer.write(pairs, true)) ?? { end, cleanedTo, expiredTo };
     }
     return { start, write };
   }
@@ -344,8 +396,9 @@ export class KeyIndexes implements PartitionFeature {
     const start = Math.max(logStart, elementAt(runs, 0).start);
     const { end } = elementAt(runs, runs.length - 1);
     const cleanedTo = Math.min(...runs.map((run) => run.cleanedTo));
+    const expiredTo = Math.min(...runs.map((run) => run.expiredTo));
     function* write(writer: RunWriter): ReturnType<RunJob["write"]> {
-      return (yield* mergeRuns(reads, runs, start, writer)) ?? { end, cleanedTo };
+      return (yield* mergeRuns(reads, runs, start, writer)) ?? { end, cleanedTo, expiredTo };
     }
     return { start, write };
   }

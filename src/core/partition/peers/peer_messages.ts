@@ -216,6 +216,20 @@ export const messageTables = {
   "end-request": { type: 96, fields: { request } },
   "end-response": { type: 97, fields: { request, end: integer(-1) } },
 
+  // erasure/replica_checks.ts. `dueAt` is Unix ms.
+  "erasure-request": { type: 82, fields: { request, end: numberAt(32), dueAt: numberAt(40) } },
+  /** `isLeader` is 1 if the partition is open on the sender, and `highWatermark` is then its own. */
+  "erasure-response": {
+    type: 83,
+    fields: {
+      request,
+      wait: oneOf("nothing", "metadata", "deletion", "segments"),
+      highWatermark: numberAt(32),
+      dueAt: numberAt(40),
+      isLeader: countAt(52),
+    },
+  },
+
   /** From the leader of a delay partition to that of its target. */
   "due-batches": { type: 60, fields: { request, batches: payload } },
   "due-appended": { type: 61, fields: { request, code: integer(-1) } },
@@ -246,6 +260,8 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
     "placement-response",
     "end-request",
     "end-response",
+    "erasure-request",
+    "erasure-response",
     "due-batches",
     "due-appended",
   ] as const),

@@ -86,7 +86,7 @@ export class TimeLookups implements PartitionFeature {
       const tail = yield* waitFor<Uint8Array | null>((done) =>
         this.#findInTail({ ...query, from: offset(searchedTo) }, owner, done),
       );
-      if (tail === null && (image.slotTopic(slot)?.compacts || image.isTiered(slot)))
+      if (tail === null && (image.slotTopic(slot)?.isCleaned || image.isTiered(slot)))
         yield* this.#prefix.lease.confirm();
       if (this.#prefix.overlaps(slot, searchedTo)) continue;
       if (tail === null) return null;

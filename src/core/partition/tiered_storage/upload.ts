@@ -132,8 +132,8 @@ export class Upload {
     return yield* this.#put(next, producers.snapshot());
   }
 
-  /** Uploads the whole result of the last compaction pass. Returns an error message or null. */
-  *copyPrefix(fanout: number): Steps<JobError> {
+  /** Uploads the result of the last compaction pass from this offset on. Returns an error message or null. */
+  *copyPrefix(from: number, fanout: number): Steps<JobError> {
     const { env } = this.#host;
     const slot = this.#slot;
     assert(this.lastWritten === null && this.#bytes === 0, "an upload runs once");
@@ -147,7 +147,7 @@ export class Upload {
     // Only the last chunk stores it, but an unreadable one must fail the upload before the first.
     const producers = yield* this.#readSnapshot(isReplaced);
     if (typeof producers === "string") return producers;
-    for (let next = 0; next < end;) {
+    for (let next = from; next < end;) {
       const read = yield* this.#read(Math.max(next, env.image.logStartOf(slot)), end);
       if (isReplaced()) return interrupted;
       if (typeof read === "string") return read;

@@ -204,7 +204,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (manifestJob !== null) return this.#withManifestBackoff(led, settings, manifestJob);
     if (this.env.now < led.smallUploadAt + smallUploadIntervalOf(led, settings)) return null;
     if (this.#isPrefixDue(led)) return this.#uploadPrefix(led, settings, chunkBytes);
-    if (uploadTo <= end || this.#hasNewPrefix(slot)) return null;
+    if (uploadTo <= end || this.#isTailBlocked(slot)) return null;
     return this.#uploadTail(led, chunkBytes, uploadTo);
   }
 
@@ -273,25 +273,36 @@ export class Uploader implements PartitionFeature, UploadHost {
       topic.backup === "immediate" ? 0 : Math.min(uploadIntervalMs, topic.configs.segmentMs);
     const isOld = now - backlog.since >= Math.min(intervalMs, ms < 0 ? Infinity : ms);
     const isLarge = backlog.countedBytes >= Math.min(chunkBytes, bytes < 0 ? Infinity : bytes);
-    if (isOld || (isLarge && this.#hasNewPrefix(slot))) backlog.dueTo = highWatermark;
+    if (isOld || (isLarge && this.#isTailBlocked(slot))) backlog.dueTo = highWatermark;
     return isLarge || end < backlog.dueTo ? this.logs.transactions.lastStableOf(slot) : 0;
   }
 
   /** The tail cannot be uploaded until the compacted prefix before it is. */
-  #hasNewPrefix(slot: Slot): boolean {
+  #isTailBlocked(slot: Slot): boolean {
     const { image } = this.env;
     const { isRemote, chunks, end, dirtyStart } = image.prefixOf(slot);
     if (isRemote || chunks.length === 0) return false;
+    // Erasure markers never expire, so the old objects stay valid whatever follows them.
+    if (image.slotTopic(slot)?.configs.isErasable === true) return end > image.remoteEndOf(slot);
     // The result of an incomplete pass is uploaded only if the bucket lacks its offsets.
     return end > (dirtyStart < 0 ? image.remoteLogOf(slot).compactedTo : image.remoteEndOf(slot));
   }
 
-  /** With a backlog, the prefix waits until that is due, which may skip several passes. */
+  /** Whether the bucket may have records that a complete pass has erased. */
+  #hasErasedRecords(slot: Slot): boolean {
+    const { image } = this.env;
+    const { isRemote, chunks, dirtyStart, erasure } = image.prefixOf(slot);
+    if (erasure === null || isRemote || chunks.length === 0 || dirtyStart >= 0) return false;
+    return erasure.markedTo > Math.max(image.remoteLogOf(slot).compactedTo, image.logStartOf(slot));
+  }
+
+  /** With a backlog, the prefix waits until that is due, which may skip several passes. An erasure does not. */
   #isPrefixDue({ slot, backlog }: Led): boolean {
     const { image, settings } = this.env;
-    if (settings.remote === undefined || !image.isUploading(slot) || !this.#hasNewPrefix(slot))
-      return false;
+    if (settings.remote === undefined || !image.isUploading(slot)) return false;
     if (this.logs.cleaner.isCleaning(slot)) return false;
+    if (this.#hasErasedRecords(slot)) return true;
+    if (!this.#isTailBlocked(slot)) return false;
     return image.remoteEndOf(slot) < backlog.dueTo || backlog.since === Infinity;
   }
 
@@ -300,8 +311,8 @@ export class Uploader implements PartitionFeature, UploadHost {
     const { image } = this.env;
     const { slot, topic, cursors } = led;
     for (const cursor of Object.values(cursors)) cursor.neededAt = null;
-    // The cleaner applies retention to a compacted partition, all of which stays local.
-    if (topic.compacts) return 0;
+    // The cleaner applies retention to a compacted or erasable partition, all of which stays local.
+    if (topic.isCleaned) return 0;
     let logStart = 0;
     for (const limits of topic.deletes ? topic.retentionParts : []) {
       const to = this.#expiredTo(led, cursors.log, image.logStartOf(slot), limits, recordTime);
@@ -439,13 +450,51 @@ export class Uploader implements PartitionFeature, UploadHost {
     const { chunks, end, dirtyStart } = image.prefixOf(led.slot);
     const wantedBytes = Math.max(chunkBytesMin, Math.ceil(totalBytes(chunks) / prefixChunksMax));
     const chunkBytes = Math.min(settings.chunkBytes, wantedBytes);
-    const parent = { ...image.remoteLogOf(led.slot), compactedTo: dirtyStart < 0 ? end : 0 };
+    const { fanout } = settings.manifests;
+    const log = image.remoteLogOf(led.slot);
+    const from = this.#prefixUploadStart(led, fanout * chunkBytes);
+    const parent = from > 0 ? log : { ...log, compactedTo: dirtyStart < 0 ? end : 0 };
     const upload = this.#beginUpload(led, chunkBytes, chunkBytes);
-    const error =
-      (yield* upload.copyPrefix(settings.manifests.fanout)) ??
-      (yield* this.#commit(led, parent, { from: 0, to: end, chunks: upload.chunks }));
+    const rest = (yield* upload.copyPrefix(from, fanout)) ?? (yield* this.#uploadRest(led, end));
+    if (typeof rest === "string") return rest;
+    const to = rest[0]?.end ?? end;
+    const error = yield* this.#commit(led, parent, {
+      from,
+      to,
+      chunks: [...upload.chunks, ...rest],
+    });
     if (error === null) this.#onUploaded(led, upload, chunkBytes, startedAt);
     return error;
+  }
+
+  /** An erasable partition without a new erasure uploads only what the bucket lacks, if that needs no manifest. */
+  #prefixUploadStart({ slot, topic }: Led, bytesMax: number): number {
+    const { image } = this.env;
+    const { isErasable, wasCompacted } = topic.configs;
+    // The old objects may have a value whose tombstone the prefix has lost.
+    if (!isErasable || wasCompacted || this.#hasErasedRecords(slot)) return 0;
+    const from = image.remoteEndOf(slot);
+    const missing = image.prefixOf(slot).chunks.filter(({ end }) => end > from);
+    return from > image.logStartOf(slot) && totalBytes(missing) <= bytesMax ? from : 0;
+  }
+
+  /**
+   * An object in which the prefix ends would stay listed for its later offsets, and keep the erased records
+   * before them. Uploads those offsets again, and returns the new chunk, none, or an error message.
+   */
+  *#uploadRest(led: Led, end: number): Steps<readonly RemoteChunk[] | string> {
+    const { image } = this.env;
+    const { slot, topic } = led;
+    const owner = topic.delayTarget === null ? topic : image.topicByName(topic.delayTarget);
+    if (owner?.configs.isErasable !== true || image.remoteEndOf(slot) <= end) return [];
+    const chunks = yield* this.io.open(slot, end - 1);
+    if (typeof chunks === "string") return chunks;
+    const [old] = chunks;
+    if (old === undefined || old.end <= end) return [];
+    this.#endUpload(led);
+    const upload = this.#beginUpload(led, 2 * old.bytes, old.bytes);
+    const error = yield* upload.copyTail(end, old.end, () => {});
+    return error ?? (upload.chunks[0]?.end === old.end ? upload.chunks : interrupted);
   }
 
   #commit(

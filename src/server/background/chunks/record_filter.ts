@@ -1,5 +1,6 @@
 // Decides which records survive one compaction pass. `map` first finds the latest offset of each key
-// in the dirty range, and `filter` then removes the records that those offsets supersede.
+// in the dirty range, and `filter` then removes the records that those offsets supersede. The pass of
+// an erasable topic maps only the keys of its erasure markers.
 //
 // A surviving record is copied byte for byte, so it keeps its offset, timestamp and headers. Only a
 // batch that loses some of its records is compressed again with its own codec, or stored uncompressed
@@ -25,10 +26,12 @@ import {
   batchHeaderBytes,
   batchLastOffsetDelta,
   batchProducerId,
+  batchRecordsCount,
   hasValidCrc,
   RecordCursor,
   replaceRecords,
 } from "../../../wire/batch.ts";
+import { isErasureBatch } from "../../../wire/erasure_markers.ts";
 import {
   compressRecords,
   decompressRecords,
@@ -105,6 +108,7 @@ export class RecordFilter {
     if (this.fullAt !== null) return "full";
     const header = verifiedHeader(batch);
     const base = batchBaseOffset(header, 0);
+    if (this.#options.mapsMarkersOnly === true && !isErasureBatch(header, 0)) return "mapped";
     if (isControl(header)) this.#addTombstones(base, base);
     if (isControl(header) || this.#isAborted(header)) return "mapped";
     const records = decompressRecords(batch, this.#recordsBytesMax);
@@ -175,6 +179,8 @@ export class RecordFilter {
     const base = batchBaseOffset(header, 0);
     if (isControl(header)) return base < this.#expiredBelow ? null : { batch, isReadable: true };
     if (this.#isAborted(header)) return null;
+    if (this.#options.mapsMarkersOnly === true && base >= this.tombstones.end)
+      return batchRecordsCount(header, 0) === 0 ? null : { batch, isReadable: true };
     if (this.#superseded?.hasAll(base, batchEndOffset(header, 0))) return null;
     const records = decompressRecords(batch, this.#recordsBytesMax);
     const retained = typeof records === "string" ? records : this.#filterCopy(batch, records);

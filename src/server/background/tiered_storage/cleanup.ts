@@ -12,7 +12,11 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { type CleanupTerms, needsSecondNode } from "../../../contracts/log/bucket_claim.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
-import type { RemoteSettings, UncoveredCluster } from "../../../contracts/host/remote_tasks.ts";
+import type {
+  RemoteSettings,
+  RemoteTask,
+  UncoveredCluster,
+} from "../../../contracts/host/remote_tasks.ts";
 import type { Steps } from "../../../base/steps.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import type { ObjectPage } from "../../../object_store/object_store.ts";
@@ -94,6 +98,22 @@ export function* cleanUp(
   if (failure !== undefined)
     throw new ChunkFailure("failed", `a partition keeps its expired objects: ${failure.message}`);
   return { holds: foreignHolds, uncovered };
+}
+
+/** Returns the cluster that uploaded an object which a cleanup has yet to delete, or null. */
+export function* findReplaced(
+  bucket: Bucket,
+  { range, metadataIndex }: Extract<RemoteTask, { kind: "find-replaced" }>,
+): Steps<string | null> {
+  const listed = new Set<string>();
+  yield* visitObjects(manifestsIn(bucket), range, (key) => listed.add(key));
+  for (const [origin, cluster] of range.clusters.entries()) {
+    const objects = yield* listAll(bucket, `chunks/${cluster}/${range.topic}/${range.partition}/`);
+    const isOld = (key: string): boolean =>
+      origin > 0 || Number(key.slice(key.lastIndexOf("-") + 1)) < metadataIndex;
+    if (objects.some(({ key }) => isOld(key) && !listed.has(key))) return cluster;
+  }
+  return null;
 }
 
 function holdsOn(holds: readonly string[], cluster: string): string[] {

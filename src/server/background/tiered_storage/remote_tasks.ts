@@ -13,7 +13,7 @@ import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
 import { attempt, type Bucket, listAll } from "./bucket.ts";
 import { checkBucket } from "./bucket_check.ts";
-import { cleanUp } from "./cleanup.ts";
+import { cleanUp, findReplaced } from "./cleanup.ts";
 import { foldRange, openFirst } from "./manifests.ts";
 import { ObjectWriter } from "./object_format.ts";
 import { ObjectReads } from "./object_reads.ts";
@@ -77,6 +77,8 @@ export class RemoteTasks {
         return { kind: "open", chunks: yield* openFirst(this.reads.loadManifest, task.range) };
       case "fold":
         return { kind: "fold", manifest: yield* foldRange(bucket, this.reads.loadManifest, task) };
+      case "find-replaced":
+        return { kind: "find-replaced", cluster: yield* findReplaced(bucket, task) };
       case "probe": {
         const markers = (yield* listAll(bucket, "markers/")).map(({ key }) => key);
         if (task.marker === "" || markers.includes(task.marker)) return { kind: "probe", markers };
