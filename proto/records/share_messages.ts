@@ -87,7 +87,7 @@ export const shareTables = {
   /** To the leader of the dead-letter partition in the envelope. */
   "dead-letters": table(5, "DeadLetters", { request: int64, owner: string, batch: bytes }),
   "dead-letters-written": table(6, "DeadLettersWritten", response),
-  /** From the coordinator to a leader: load this state, because it has dead letters to write, locks, or was reset. */
+  /** From the coordinator to a leader: load this state, because it has work to do without any fetch. */
   "share-resume": table(7, "ShareResume", { group: string, owner: string, stateId: string }),
   /** From a leader that is about to apply retention to a topic with holds. */
   "share-find-holder": table(8, "ShareFindHolder", { request: int64, group: string }),

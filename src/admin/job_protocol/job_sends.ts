@@ -85,7 +85,9 @@ export async function findKeptDueTime(
   { id, ifExists = "replace" }: JobOptions,
 ): Promise<number | null> {
   if (id === undefined || ifExists === "replace" || !(await host.hasDelays(topic))) return null;
-  return (await lookUpDelayedJob(host, topic, id))?.deliverAt ?? null;
+  const job = await lookUpDelayedJob(host, topic, id);
+  // The delay topic rejects a job that has the ID of a schedule.
+  return job?.schedule === null ? job.deliverAt : null;
 }
 
 /** Needs only Write on the topic. */

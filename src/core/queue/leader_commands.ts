@@ -62,19 +62,31 @@ export function resume(
 }
 
 export function onResume(
-  { partitions }: ShareHost,
+  host: ShareHost,
   all: LoadedPartitions,
   slot: Slot,
   { group, owner, stateId }: ShareMessage<"share-resume">,
 ): void {
+  const { partitions } = host;
   if (!partitions.isLeader(slot)) return;
   const loaded = all.open(group, slot, owner, stateId);
+  if (stateId !== anyStateId || loaded.isDropped) return;
+  const wasLoaded = loaded.state !== null;
   // A leader learns of a reset only from its next save.
-  if (stateId === anyStateId && loaded.state !== null)
-    loaded.sync((code) => {
-      if (code !== ErrorCode.NONE && partitions.isLeader(slot))
-        all.open(group, slot, owner, stateId);
-    });
+  loaded.sync((code) => {
+    if (code === ErrorCode.NONE) applyTrim(host, loaded);
+    else if (wasLoaded && partitions.isLeader(slot)) all.open(group, slot, owner, stateId);
+  });
+}
+
+/** A queue without tracking otherwise finishes its deleted jobs only when a worker fetches. */
+function applyTrim({ partitions, now }: ShareHost, loaded: LoadedPartition): void {
+  const { state, slot, rules } = loaded;
+  if (state === null || state.tracked !== null) return;
+  state.trim(partitions.logStartOf(slot), rules, now);
+  // An ordered queue must read how many jobs its keys have left.
+  loaded.currentSupplier()?.countReady(1);
+  loaded.markChanged();
 }
 
 function sendToLeaders(

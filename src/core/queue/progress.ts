@@ -169,6 +169,7 @@ export function survey(
     const finish = (surveyed: readonly Surveyed[]): void => {
       for (const [i, each] of led.entries()) {
         const { topicId, topic, partition, epoch, stateOf, logStart, gaps } = each;
+        if (hasDeletedJobs(stateOf(), logStart)) resume(host, each.group, each.owner, each.slot);
         const found = withStoredLocks(host, each, surveyed[i] ?? unknown);
         const { end, inFlight, deadLetterFailure, isFull } = found;
         const held = { count: found.heldCount, retried: found.heldRetried };
@@ -204,6 +205,14 @@ export function survey(
     });
     request.send();
   }
+}
+
+/** The state does not say which of its retrying jobs, or of the jobs of its keys, the log has deleted. */
+function hasDeletedJobs(
+  { startOffset, backoffs, ordered }: StoredState,
+  logStart: number,
+): boolean {
+  return startOffset < logStart && (ordered?.unfinished ?? backoffs?.count ?? 0) > 0;
 }
 
 /** Stored locks outlast their leader. They expire only once the next one has loaded them. */

@@ -171,7 +171,8 @@ function newRow(job: Job, record: JobRecord | null, isReplayed = false): Row {
 
 /**
  * Changes only the given settings. A new queue gets every job that its topic has. A job from before the
- * queue was tracked makes no new job a duplicate.
+ * queue was tracked makes no new job a duplicate. If it must now wait for an earlier job of its ID, it gets
+ * all of its attempts back.
  */
 export function declare(topic: Topic, group: string, given: Partial<Settings>): void {
   const queue = topic.queues.get(group) ?? newQueue(group);
@@ -184,6 +185,9 @@ export function declare(topic: Topic, group: string, given: Partial<Settings>): 
   else if (settings.trackJobs && !queue.settings.trackJobs) {
     queue.rows = queue.rows.filter(isUnfinished);
     for (const row of queue.rows) row.isReplayed = true;
+    for (const row of queue.rows.filter(({ job }) => job.id !== undefined))
+      if (queue.rows.find(({ job }) => job.id === row.job.id) !== row)
+        Object.assign(row, newRow(row.job, row.record, true));
   }
   queue.settings = settings;
   queue.isDeclared = true;

@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { AcknowledgeType, QueueConfig } from "../../../src/contracts/log/share.ts";
+import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import {
   alterJobs,
@@ -285,4 +286,52 @@ test("tracked operations: malformed options are counted, and logged once a minut
   const { node, logs } = leaderOf(cluster, "t");
   expect(node.broker.shares.malformed.count).toBe(6);
   expect(logs.filter(({ event }) => event === "job-option-malformed")).toHaveLength(1);
+});
+
+test.each([
+  ["plain", {}],
+  ["ordered", { [QueueConfig.order]: "key" }],
+])(
+  "tracked operations: a %s queue without workers stops counting the retrying jobs that a trim has deleted",
+  (_, configs) => {
+    const cluster = startTracked({ ...slow, ...configs });
+    declareWith(cluster, { [QueueConfig.tracksJobs]: "false" });
+    send(cluster, { key: "a" }, { key: "b" }, { key: "c" }, { key: "a" });
+    const worker = new Worker(cluster, "1");
+    expect(worker.take(3)).toBe("0-2");
+    expect([
+      worker.settle(0, 0, "release"),
+      worker.settle(1, 1),
+      worker.settle(2, 2, "release"),
+    ]).toEqual([NONE, NONE, NONE]);
+    unload(cluster);
+    trim(cluster, 1);
+    progressOf(cluster);
+    cluster.tick(200, 50);
+    expect(progressOf(cluster)).toMatchObject({ lag: 2, retried: 1, deleted: 1 });
+  },
+);
+
+test("tracked operations: a mirror that copies an unchanged state again does not undo a promotion's import", () => {
+  const source = startTracked();
+  const target = startTracked();
+  send(source, skip("a"));
+  send(target, skip("a"));
+  confirmJobs(source, 0);
+  const { configs } = coordinatorOf(target).node.broker.image;
+  const copy = (isFinal: boolean) => {
+    const { state, origin } = exportFrom(source);
+    const { version: expectedVersion } = exportFrom(target);
+    const of = spyOn(configs, "of").mockReturnValue(new Map([[mirrorSourceConfig, origin]]));
+    const ranges = [{ from: 0, to: 1 }];
+    const partitions = [{ topic: "t", origin, state, expectedVersion, ranges, isFinal }];
+    expect(
+      ask(coordinatorOf(target), "ImportShareState", { groupId: "g", partitions }).errorCode,
+    ).toBe(NONE);
+    of.mockRestore();
+  };
+  for (const isFinal of [false, true, false]) copy(isFinal);
+  unload(target);
+  send(target, skip("a"));
+  expect(confirmJobs(target, 1).duplicates).toEqual([1]);
 });
