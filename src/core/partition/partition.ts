@@ -57,7 +57,7 @@ import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { KeyIndexes } from "./keys/key_indexes.ts";
 import { KeyPlacement } from "./keys/key_placement.ts";
-import { PartitionEnds } from "./keys/partition_ends.ts";
+import { PartitionEnds } from "./partition_ends.ts";
 import { KeyVersions } from "./keys/key_versions.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { type AppendContext, PendingAppend } from "./pending_append.ts";

@@ -169,7 +169,7 @@ const examples: readonly AnyMessage[] = [
   { kind: "due-appended", slot, request, code: 6 },
   { kind: "placement-request", slot, request: 7 },
   { kind: "placement-response", slot, request: 7, isMisplaced: true },
-  { kind: "end-request", slot, request: 7 },
+  { kind: "end-request", slot, request: 7, uploads: true },
   { kind: "end-response", slot, request: 7, end: 2 ** 40 },
   { kind: "erasure-request", slot, request, end: 47, dueAt: 53 },
   {

@@ -213,7 +213,7 @@ export const messageTables = {
   /** Whether the partition's recent records have a key that murmur2 puts elsewhere. */
   "placement-response": { type: 81, fields: { request, isMisplaced: flag } },
   /** These two need feature level 11. `end` is the high watermark, or -1 if the partition is not open. */
-  "end-request": { type: 96, fields: { request } },
+  "end-request": { type: 96, fields: { request, uploads: flag } },
   "end-response": { type: 97, fields: { request, end: integer(-1) } },
 
   // erasure/replica_checks.ts. `dueAt` is Unix ms.

@@ -23,12 +23,13 @@ import type { PartitionFeature } from "../features.ts";
 import { JobMemory } from "../job_memory.ts";
 import { interrupted, type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import { Backlog } from "./backlog.ts";
+import { DelayGate, type GatedLogs } from "./delay_gate.ts";
 import { ManifestCursor } from "./manifest_cursor.ts";
 import type { RemoteIo } from "./remote_io.ts";
 import { expiredTo, localTime, recordTime } from "./retention.ts";
 import { foldTaskOf, Upload, type UploadHost } from "./upload.ts";
 
-type UploadedLogs = UploadHost["logs"] & {
+type UploadedLogs = UploadHost["logs"] & Pick<GatedLogs, "partitionEnds"> & {
   readonly cleaner: Cleaner;
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
@@ -47,6 +48,7 @@ export interface UploadStatus {
 /** The state of a tiered partition. */
 interface Tiered {
   readonly backlog: Backlog;
+  readonly gate: DelayGate;
   /** An estimate for the part of the backlog that is not counted. */
   bytesPerOffset: number;
   running: Upload | null;
@@ -130,6 +132,12 @@ export class Uploader implements PartitionFeature, UploadHost {
     return led !== undefined && led.error === null && this.#isPrefixDue(led);
   }
 
+  /** Has the partition's committed records uploaded now, however few they are. */
+  makeDue(slot: Slot): void {
+    const led = this.#scheduler.led.get(slot);
+    if (led !== undefined) led.backlog.dueTo = this.logs.highWatermarkOf(slot);
+  }
+
   onChange(slot: Slot): void {
     const { image } = this.env;
     const topic = image.slotTopic(slot);
@@ -137,7 +145,8 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (this.#scheduler.led.has(slot) || !image.isTiered(slot)) return;
     const backlog = new Backlog(this.logs.highWatermarkOf(slot));
     const cursors = { log: new ManifestCursor(), local: new ManifestCursor() };
-    const state = { backlog, bytesPerOffset: 0, running: null, cursors, manifestRetryAt: 0 };
+    const gate = new DelayGate(this.env, this.logs);
+    const state = { backlog, gate, bytesPerOffset: 0, running: null, cursors, manifestRetryAt: 0 };
     this.#scheduler.add(slot, topic, { ...state, snapshotBytes: 0, smallUploadAt: -Infinity });
   }
 
@@ -203,9 +212,14 @@ export class Uploader implements PartitionFeature, UploadHost {
     const manifestJob = this.#dueManifestJob(led, settings);
     if (manifestJob !== null) return this.#withManifestBackoff(led, settings, manifestJob);
     if (this.env.now < led.smallUploadAt + smallUploadIntervalOf(led, settings)) return null;
-    if (this.#isPrefixDue(led)) return this.#uploadPrefix(led, settings, chunkBytes);
+    if (this.#isPrefixDue(led)) {
+      const prefixEnd = this.env.image.prefixOf(slot).end;
+      const isAllowed = prefixEnd <= led.gate.limitOf(slot, topic, prefixEnd);
+      return isAllowed ? this.#uploadPrefix(led, settings, chunkBytes) : null;
+    }
     if (uploadTo <= end || this.#isTailBlocked(slot)) return null;
-    return this.#uploadTail(led, chunkBytes, uploadTo);
+    const limit = Math.min(uploadTo, led.gate.limitOf(slot, topic, end + 1));
+    return limit > end ? this.#uploadTail(led, chunkBytes, limit) : null;
   }
 
   #dueManifestJob(led: Led, { manifests }: RemoteSettings): Steps<JobError> | null {
