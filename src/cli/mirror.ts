@@ -25,7 +25,7 @@ import {
 } from "./format.ts";
 import { profileNamed } from "./profiles.ts";
 import { statusPrinter } from "./progress.ts";
-import { MirroredSchemas } from "./schema/mirrored_schemas.ts";
+import { findFailoverConflicts, MirroredSchemas } from "./schema/mirrored_schemas.ts";
 import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
 import { targetOf } from "../contracts/log/delays.ts";
 
@@ -409,7 +409,9 @@ export async function failover(flags: MirrorFlags, format: Format): Promise<void
     topics,
     skipped,
     printMessage,
-    flags.schemas === false ? undefined : reports,
+    flags.schemas === false || reports === undefined
+      ? undefined
+      : await findFailoverConflicts(flags, destination, topics, reports),
   );
   await showPromoted(format, partitions);
   if (failures.size === 0) return;

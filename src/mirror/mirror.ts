@@ -94,6 +94,8 @@ export interface SchemaProblems {
   readonly failures: ReadonlyMap<string, string>;
   /** A message for each topic whose records could decode with another schema in the destination. */
   readonly conflicts: ReadonlyMap<string, string>;
+  /** The source has no registry whose address is known. */
+  readonly isUncompared?: boolean;
 }
 
 const intervalsMs = {
@@ -123,6 +125,7 @@ interface Topic extends MirroredTopic {
   error: string | null;
   /** While the topic has one, it gets no records. It lasts until a comparison of the schemas has succeeded. */
   schemaConflict: string | null;
+  hasUncomparedSchemas: boolean;
   /** As last reported. It does not advance while the topic has an error. */
   syncedAt: number;
 }
@@ -224,11 +227,18 @@ export class Mirror {
   async #copySchemas(copy: NonNullable<MirrorOptions["copySchemas"]>): Promise<void> {
     const topics = [...this.#topics.values()];
     try {
-      const { failures, conflicts } = await copy(new Set(this.#topics.keys()));
+      const {
+        failures,
+        conflicts,
+        isUncompared = false,
+      } = await copy(new Set(this.#topics.keys()));
       this.#schemaErrors = failures;
       for (const message of failures.values()) this.#notify(message);
       for (const [name, message] of conflicts) this.#notify(`${name}: stopped: ${message}`);
-      for (const topic of topics) topic.schemaConflict = conflicts.get(topic.name) ?? null;
+      for (const topic of topics) {
+        topic.schemaConflict = conflicts.get(topic.name) ?? null;
+        topic.hasUncomparedSchemas &&= isUncompared;
+      }
     } catch (error) {
       this.#schemaErrors = `cannot copy schemas: ${messageOf(error)}`;
       throw error;
@@ -346,6 +356,7 @@ export class Mirror {
       isFirstCopy,
       heldUntil: schemaConflict === null ? performance.now() + waitMs : Infinity,
       schemaConflict,
+      hasUncomparedSchemas: copiesSchemas && (isFirstCopy || report?.hasUncomparedSchemas === true),
       copies: [],
       lags: [],
       isConfigured: false,
@@ -518,6 +529,9 @@ export class Mirror {
         Number(copy.isStopped || schemaConflict !== null || topic.lacksErasure === true),
       ),
       hasSchemaConflict: schemaConflict !== null,
+      // A topic that still waits for its comparison has got no records.
+      hasUncomparedSchemas:
+        topic.hasUncomparedSchemas && performance.now() >= (topic.heldUntil ?? 0),
       ...this.#errorFields(topic.name, schemaConflict ?? copyError),
     };
   }
@@ -534,6 +548,7 @@ function skippedReport(message: string, partitions: number): MirrorReport {
     remainingMs: null,
     stoppedPartitions: partitions,
     hasSchemaConflict: false,
+    hasUncomparedSchemas: false,
     isWarning: false,
     error:
       message.length > errorCharsMax

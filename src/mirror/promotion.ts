@@ -8,7 +8,6 @@ import { stringBytesMax } from "../limits/limits.ts";
 import { KafkaError, Time, type TopicMetadata } from "../client/client.ts";
 import {
   mirrorPromotionConfig,
-  type MirrorReport,
   mirrorSourceConfig,
   type Promotion,
 } from "../contracts/operations/mirror.ts";
@@ -219,14 +218,14 @@ async function compareEnds(
 
 /**
  * `skippedOffsets` are left unused first, so that no offset of a lost record gets another one. A topic in
- * which that fails, or whose report has a schema conflict, stays a mirror and has its error in `failures`.
+ * which that fails, or that is in `schemaConflicts`, stays a mirror and has its error in `failures`.
  */
 export async function failOver(
   destination: Cluster,
   all: readonly Mirrored[],
   skippedOffsets: number,
   log: Log,
-  reports: ReadonlyMap<string, MirrorReport> = new Map(),
+  schemaConflicts: ReadonlyMap<string, string> = new Map(),
 ): Promise<{ partitions: PromotedPartition[]; failures: ReadonlyMap<string, string> }> {
   // Without a gap, an unavailable partition must not keep its topic read-only.
   const queries = all.flatMap(partitionsOf).map((id) => ({ ...id, timestamp: Time.latest }));
@@ -235,10 +234,7 @@ export async function failOver(
   const endsOf = (topic: Mirrored) => partitionsOf(topic).map((id) => ends.get(keyOf(id)) ?? -1);
   const gaps = new Map<string, string>();
   const failures = new Map<string, string>();
-  for (const { name } of all) {
-    const report = reports.get(name);
-    if (report?.hasSchemaConflict) failures.set(targetOf(name) ?? name, report.error ?? "");
-  }
+  for (const [name, message] of schemaConflicts) failures.set(targetOf(name) ?? name, message);
   const leaveGapsOf = async (topic: Mirrored): Promise<void> => {
     if (skippedOffsets === 0) {
       const config = await findGaps(destination, topic, endsOf(topic));

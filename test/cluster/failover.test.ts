@@ -120,9 +120,11 @@ test("failover: a reader that was ahead gets every new record, and no lag or cou
   const { admin, base, client } = standby;
   expect(await read(standby, "events", "from=0:500")).toBe("de");
   const saved: string = (await get(urlOf(main, "events"))).body.next;
-  const rejected = await get(`${urlOf(standby, "events")}?from=${saved}`);
-  expect(rejected.body.detail).toContain("If this topic was mirrored from that one, remove");
-  expect(await read(standby, "events", `from=${saved.split("@")[0]}`)).toBe("de");
+  expect(await read(standby, "events", `from=${saved}`)).toBe("de");
+  const tag = saved.split("@")[1];
+  expect(await read(standby, "events", `from=0:500@${tag}`)).toBe("de");
+  for (const position of [`0:${2 * gap + 4}@${tag}`, "0:1@absent"])
+    expect((await get(`${urlOf(standby, "events")}?from=${position}`)).status).toBe(410);
   expect(await read(standby, "events", "from=last:3")).toBe("cde");
   const last = await standby.run("consume", "events", "--from", "last:3", "--format", "%k");
   expect(last.out).toBe("cde");
@@ -424,6 +426,37 @@ test("schemas: a promotion that cannot reach the source's registry refuses a top
   await expect(schemas.copyForPromotion([await main.admin.topic("orders")])).rejects.toThrow(
     /the destination lacks \d schemas? of the source/,
   );
+}, 60_000);
+
+test("schemas: a failover refuses an ID that the mirror could not compare, unless the standby lacks it", async () => {
+  const { server: source } = await startHttp({ node: { "server.http_addr": "off" } });
+  stack.defer(() => source.dispose());
+  await using client = new Client({ bootstrap: [source.address] });
+  const { id } = await register(standby, "climate-value", "kelvin");
+  for (const [topic, schemaId] of Object.entries({ foreign: id, unregistered: 999_999_999 })) {
+    const value = Buffer.alloc(7);
+    value.writeInt32BE(schemaId, 1);
+    await client.topic(topic, { format: "bytes" }).send(value);
+  }
+  {
+    // As with Kafka, the source has no registry at a known address.
+    await using _ = startMirror("foreign,unregistered", [], { ...main, server: source });
+    await until("both topics are copied", async () => {
+      const reports = await standby.cluster.reports();
+      return ["foreign", "unregistered"].every((name) => reports.get(name)?.isFirstCopy === false);
+    });
+  }
+  const failover = (topic: string, ...flags: string[]) =>
+    standby.run("mirror", "failover", "--topics", topic, "--yes", ...flags);
+  expect(await failover("foreign")).toMatchObject({
+    code: 1,
+    err: expect.stringContaining(`schema ID ${id}, which the mirror could not compare`),
+  });
+  expect(await failover("foreign", "--no-schemas")).toMatchObject({ code: 0 });
+  expect(await failover("unregistered")).toMatchObject({
+    code: 0,
+    err: expect.stringContaining("which this cluster lacks"),
+  });
 }, 60_000);
 
 test("schemas: an export takes a 64-bit number for a schema ID only if the topic's subject has that ID", async () => {

@@ -632,6 +632,7 @@ test("mirror: reports beyond one OffsetCommit are all committed, although a topi
     isFirstCopy: false,
     isSkipped: false,
     hasSchemaConflict: false,
+    hasUncomparedSchemas: false,
     isWarning: false,
     error: "x".repeat(3800),
   };

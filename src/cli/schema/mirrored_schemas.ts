@@ -3,6 +3,7 @@
 
 import type { VersionView } from "../../api/http/app.ts";
 import type { TopicMetadata } from "../../client/client.ts";
+import type { MirrorReport } from "../../contracts/operations/mirror.ts";
 import * as mirror from "../../mirror/mirror.ts";
 import { plural } from "../../text/plural.ts";
 import type { ClusterTarget } from "../cluster.ts";
@@ -76,7 +77,7 @@ export class MirroredSchemas {
     const none: mirror.SchemaProblems = { failures: new Map(), conflicts: new Map() };
     const source = await this.#connect();
     if (source === null) {
-      if (!end || !(await this.#isPyralog())) return none;
+      if (!end || !(await this.#isPyralog())) return { ...none, isUncompared: true };
       throw new Error(`no node of the source has a reachable HTTP listener; ${addFlag}`);
     }
     // The copy itself reports a partition that cannot be sampled.
@@ -302,6 +303,52 @@ export class MirroredSchemas {
     return { conflicts, missing };
   }
 }
+
+/**
+ * For a failover, which has no source to compare with. Returns a message for each topic that must stay
+ * read-only, because its records could decode with another schema.
+ */
+export async function findFailoverConflicts(
+  target: ClusterTarget,
+  destination: mirror.Cluster,
+  topics: readonly TopicMetadata[],
+  reports: ReadonlyMap<string, MirrorReport>,
+): Promise<Map<string, string>> {
+  const conflicts = new Map<string, string>();
+  const warn = (message: string) => printMessage(escapeControls(`warning: ${message}`));
+  const uncompared = topics.filter(({ name }) => reports.get(name)?.hasUncomparedSchemas);
+  try {
+    const samples =
+      uncompared.length === 0 ? [] : await mirror.sampleSchemaIds(destination, uncompared);
+    let registry: Call | undefined;
+    for (const [topic, ids] of samples) {
+      const describe = (id: number) => `records of ${topic} seem to have schema ID ${id}`;
+      for (const id of ids) {
+        registry ??= await connectRegistry(target);
+        if ((await findSchema(registry, id)) === null) continue;
+        conflicts.set(topic, `${describe(id)}, which ${uncomparedAdvice}`);
+        break;
+      }
+      const [first] = ids;
+      if (first !== undefined && !conflicts.has(topic))
+        warn(`${describe(first)}, which this cluster lacks; ${importAdvice}`);
+    }
+  } catch (error) {
+    // An unavailable partition or registry must not prevent a failover.
+    warn(`cannot check the schemas: ${mirror.messageOf(error)}`);
+  }
+  for (const { name } of topics) {
+    const report = reports.get(name);
+    if (report?.hasSchemaConflict) conflicts.set(name, report.error ?? "");
+  }
+  return conflicts;
+}
+
+const uncomparedAdvice =
+  "the mirror could not compare with this cluster's schema of that ID; add --no-schemas if you have imported the source's schemas, or if the applications keep the source's registry";
+
+const importAdvice =
+  "if the applications will use this cluster's registry, import the source's schemas before a new schema gets that ID";
 
 const conflictAdvice =
   "free those IDs in the destination's registry, or add --no-schemas if the applications keep the source's registry";

@@ -11,6 +11,7 @@ const report: MirrorReport = {
   remainingMs: null,
   stoppedPartitions: 0,
   hasSchemaConflict: false,
+  hasUncomparedSchemas: false,
   isWarning: false,
   error: null,
 };

@@ -60,6 +60,8 @@ export interface MirrorReport {
   readonly stoppedPartitions: number;
   /** `error` names a schema ID of the topic that may mean something else in the destination. */
   readonly hasSchemaConflict: boolean;
+  /** The mirror has never reached the source's registry, and was not told to leave the schemas alone. */
+  readonly hasUncomparedSchemas: boolean;
   /** `error` is about the mirror, and does not make this topic fail. */
   readonly isWarning: boolean;
   /** Why the first stopped or failing partition, or a schema, is not copied. The last field of the JSON. */
@@ -113,6 +115,7 @@ export function parseMirrorReport(text: string | null | undefined): MirrorReport
     remainingMs: isCount(remainingMs) ? remainingMs : null,
     stoppedPartitions,
     hasSchemaConflict: parsed.hasSchemaConflict === true,
+    hasUncomparedSchemas: parsed.hasUncomparedSchemas === true,
     isWarning: parsed.isWarning === true,
     error: typeof error === "string" ? error : null,
   };

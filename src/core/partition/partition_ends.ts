@@ -60,7 +60,11 @@ export class PartitionEnds implements PartitionFeature {
     return response?.end ?? -1;
   }
 
-  *#respond({ slot, request, uploads }: MessageOf<"end-request">): Steps<MessageOf<"end-response">> {
+  *#respond({
+    slot,
+    request,
+    uploads,
+  }: MessageOf<"end-request">): Steps<MessageOf<"end-response">> {
     return { kind: "end-response", slot, request, end: yield* this.#endOf(slot, uploads) };
   }
 

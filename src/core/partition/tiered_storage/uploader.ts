@@ -29,12 +29,13 @@ import type { RemoteIo } from "./remote_io.ts";
 import { expiredTo, localTime, recordTime } from "./retention.ts";
 import { foldTaskOf, Upload, type UploadHost } from "./upload.ts";
 
-type UploadedLogs = UploadHost["logs"] & Pick<GatedLogs, "partitionEnds"> & {
-  readonly cleaner: Cleaner;
-  isOpen(slot: Slot): boolean;
-  highWatermarkOf(slot: Slot): Offset;
-  expire(slot: Slot, logStart: Offset, limits: RetentionLimits): void;
-};
+type UploadedLogs = UploadHost["logs"] &
+  Pick<GatedLogs, "partitionEnds"> & {
+    readonly cleaner: Cleaner;
+    isOpen(slot: Slot): boolean;
+    highWatermarkOf(slot: Slot): Offset;
+    expire(slot: Slot, logStart: Offset, limits: RetentionLimits): void;
+  };
 
 export interface UploadStatus {
   /** Committed offsets that are not uploaded, their estimated size, and how long they have waited. */
