@@ -17,6 +17,7 @@ import { defaultIsolation, type Isolation, IsolationLevel } from "../../wire/mar
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { formatPositions } from "../../record_codec/record_codec.ts";
 import { parseTime } from "../../text/time.ts";
+import { parsePromotion } from "../../contracts/operations/mirror.ts";
 import { checkPositions, markOf } from "../../contracts/operations/offset_marks.ts";
 
 export const { earliest, latest } = Time;
@@ -82,18 +83,35 @@ export function checkTopicTag(topic: Topic, position: string, field: string): st
   const parsed = parseTag(position);
   if (parsed === null) return position;
   const { tag, idPrefix, mark } = parsed;
-  if (!topic.id.startsWith(idPrefix))
+  const offsets = position.slice(0, -tag.length);
+  const isOwn = topic.id.startsWith(idPrefix);
+  if (isOwn && mark === markOf(topic)) return offsets;
+  const at = parseStartPosition(offsets, httpPartitionsMax);
+  const listed = typeof at === "object" && at !== null && "positions" in at ? at.positions : null;
+  if (!isOwn && (listed === null || !continuesSource(topic, idPrefix, listed)))
     throw new Problem(
       "topic-recreated",
       `the position in "${field}" belongs to another topic, such as an earlier "${topic.name}" that was deleted, or the source of a mirror. If this topic was mirrored from that one, remove the "${tag}" at the position's end to continue at the same offsets. Otherwise, start again from "earliest" or "latest".`,
       { pointer: `/${field}`, retryable: false },
     );
-  const offsets = position.slice(0, -tag.length);
-  if (mark === markOf(topic)) return offsets;
-  const at = parseStartPosition(offsets, httpPartitionsMax);
-  const isListed = typeof at === "object" && at !== null && "positions" in at;
-  checkMark(topic, isListed ? at.positions : null, mark, field);
+  // The source's marks say nothing about what this topic has lost.
+  checkMark(topic, listed, isOwn ? mark : "", field);
   return offsets;
+}
+
+/**
+ * Whether the topic was promoted from the source with this ID, and a reader of that source skips no new
+ * record here: each offset was copied, or is inside the gap of the failover (ADR 386).
+ */
+function continuesSource(topic: Topic, idPrefix: string, positions: ReadonlyMap<number, number>) {
+  const promotion = parsePromotion(topic.configs.promotion);
+  if (promotion === null || promotion.rolledBackTo !== undefined) return false;
+  if (!promotion.source.includes(`/${idPrefix}`)) return false;
+  return positions.entries().every(([partition, offset]) => {
+    const end = promotion.ends[partition] ?? -1;
+    const gaps = topic.offsetGapsOf(partition);
+    return offset <= end || gaps.some(({ from, to }) => from <= end && offset <= to);
+  });
 }
 
 /**

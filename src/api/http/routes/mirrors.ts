@@ -40,7 +40,7 @@ async function listMirrors(session: Session, query: Static<typeof pageQuery>) {
   const topics = await listTopics(session);
   const isVisible = (name: string) => session.isAllowed("DescribeConfigs", "Topic", name);
   const hasMirrors = topics.some(
-    ({ name, configs }) => (configs.isMirrored || configs.isPromoted) && isVisible(name),
+    ({ name, configs }) => (configs.isMirrored || configs.promotion !== "") && isVisible(name),
   );
   if (hasMirrors) await awaitCoordinator(session, mirrorGroup);
   const reports = hasMirrors ? await fetchMirrorReports(session) : null;

@@ -120,7 +120,8 @@ export interface TopicConfigs {
   /** The topic, or the one that it was copied from, has been compacted. */
   readonly wasCompacted: boolean;
   readonly isMirrored: boolean;
-  readonly isPromoted: boolean;
+  /** The text of a `Promotion`, or empty. */
+  readonly promotion: string;
   /** Not parsed, like `holds`. See offset_gaps.ts. */
   readonly offsetGaps: string;
   readonly isTiered: boolean;
@@ -227,7 +228,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
   [keyErasureConfig, (draft, text) => (draft.isErasable = booleanOf(text))],
   [keyPartitionerConfig, (draft, text) => (draft.isKeyed = text.trim() === "murmur2")],
   [offsetGapsConfig, (draft, text) => (draft.offsetGaps = text)],
-  [mirrorPromotionConfig, (draft, text) => (draft.isPromoted = text !== "")],
+  [mirrorPromotionConfig, (draft, text) => (draft.promotion = text)],
   [mirrorSourceConfig, (draft, text) => (draft.isMirrored = text.trim() !== "")],
   [
     "pyralog.write.quorum.floor",
@@ -292,7 +293,7 @@ const blank: TopicConfigs = {
   keyBoundariesText: "",
   wasCompacted: false,
   isMirrored: false,
-  isPromoted: false,
+  promotion: "",
   offsetGaps: "",
   isTiered: false,
   isRetentionPaused: false,
