@@ -60,7 +60,7 @@ export interface MirrorReport {
   readonly stoppedPartitions: number;
   /** `error` names a schema ID of the topic that may mean something else in the destination. */
   readonly hasSchemaConflict: boolean;
-  /** The mirror has never reached the source's registry, and was not told to leave the schemas alone. */
+  /** The mirror has never reached the source's registry, and runs without --no-schemas. */
   readonly hasUncomparedSchemas: boolean;
   /** `error` is about the mirror, and does not make this topic fail. */
   readonly isWarning: boolean;
