@@ -10,6 +10,7 @@ import { benchEngine } from "./cases/engine.ts";
 import { benchFailover } from "./cases/failover.ts";
 import { benchFeatures, featureWorkloads } from "./cases/features.ts";
 import { benchHttp } from "./cases/http.ts";
+import { benchErasure } from "./cases/erasure.ts";
 import { benchKeys, keyWorkloads } from "./cases/keys.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchLeaderDisk } from "./cases/leader_disk.ts";
@@ -231,6 +232,11 @@ export const cases: Readonly<Record<string, Case>> = {
     workloads: keyWorkloads,
     nodes: [1, 3],
     vs: ["nats", "nats-fsync", "postgres"],
+  },
+  erasure: {
+    description: "erasing keys in a ledger of ten million records, and what that costs its readers",
+    run: benchErasure,
+    nodes: [1, 3],
   },
   http: {
     description: "records per second, and CPU per record, of the HTTP and gRPC APIs",

@@ -27,7 +27,7 @@ const uncachedReads = 20;
 /** NATS drops a block from its own cache after ten idle seconds. */
 const natsCacheMs = 11_000;
 
-interface Target extends Server {
+export interface Target extends Server {
   readonly layout: Layout;
   readonly ledger: Ledger;
 }
@@ -67,16 +67,16 @@ export async function benchKeys(options: Options): Promise<void> {
   });
 }
 
-async function expectRecords(read: Promise<number>, count: number): Promise<void> {
+export async function expectRecords(read: Promise<number>, count: number): Promise<void> {
   if ((await read) !== count) throw new Error(`a read has ${await read} records, not ${count}`);
 }
 
-function readNewest({ ledger, layout }: Target): Promise<void> {
+export function readNewest({ ledger, layout }: Target): Promise<void> {
   return expectRecords(ledger.readNewest(`k${layout.randomSingle()}`), 1);
 }
 
 /** Each of the clients awaits one operation before it starts the next. */
-async function measure(
+export async function measure(
   system: System,
   { quick }: Options,
   length: number,
@@ -154,7 +154,7 @@ function uncachedSide(target: Target): Side {
   };
 }
 
-function conditionalSide({ name, system, layout, ledger }: Target, options: Options): Side {
+export function conditionalSide({ name, system, layout, ledger }: Target, options: Options): Side {
   const versions = new Map<number, string>();
   const write = async (client: number): Promise<void> => {
     let n = layout.randomSingle();

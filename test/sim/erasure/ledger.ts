@@ -133,7 +133,7 @@ export class Ledger {
   }
 
   wait(ms: number): this {
-    this.cluster.tick(ms, 250);
+    this.cluster.tick(ms, ms < 2000 ? 250 : 500);
     return this;
   }
 

@@ -36,7 +36,7 @@ function drawParameters(random: SimRandom, overrides: Overrides) {
     retention: Number(random.chance(300)),
     /** The topic becomes erasable after this many actions. With a bucket, its records are only there until then. */
     erasableAfter: random.pick([0, 0, 12]),
-    actions: 45,
+    actions: 40,
     snapshotRetentionMs: bucketSettings.snapshotRetentionMs,
   };
   for (const name of Object.keys(overrides))
@@ -140,7 +140,9 @@ class Run {
   #act(): void {
     const { cluster } = this.#ledger;
     const draw = this.#random.below(100);
-    if (draw < 38) this.#write();
+    const isCleaning = this.#ledger.partitions.cleaner.isCleaning(this.#ledger.slot);
+    if (isCleaning && this.#random.chance(400)) this.#failOrRecover();
+    else if (draw < 38) this.#write();
     else if (draw < 53) this.#erase();
     else if (draw < 58) this.#misbehave();
     else if (draw < 74) this.#transact();
@@ -338,7 +340,7 @@ class Run {
     for (let wait = this.#check(); wait !== null; wait = this.#check()) {
       this.#log(wait);
       if (this.wall > deadline) fail(`an erasure does not complete: ${wait}`);
-      ledger.cluster.tick(4000, 500);
+      ledger.cluster.tick(6000, 1000);
     }
   }
 

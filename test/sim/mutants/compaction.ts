@@ -170,7 +170,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     edits: [
       [
         cleaner,
-        "expiredOf(this.agesOf(prefix), retentionMs,",
+        "expiredOf(ages, retentionMs,",
         "expiredOf(prefix.tombstones, retentionMs - (this.env.wall - prefix.cleanedAt),",
       ],
     ],
