@@ -98,7 +98,10 @@ function keySides(target: Target, options: Options): Side[] {
 }
 
 /** The median operations per second of each side. */
-async function measureRates(sides: readonly Side[], options: Options): Promise<Map<string, number>> {
+async function measureRates(
+  sides: readonly Side[],
+  options: Options,
+): Promise<Map<string, number>> {
   await warmUpJit(sides, options, options.quick ? 0 : 2);
   const medians = new Map<string, number>();
   for (const side of sides) {

@@ -219,6 +219,20 @@ test("erasure: a pass without markers reads and uploads no old chunk", () => {
   expect(uploads.uploadedBytes - before.uploadedBytes).toBeLessThan(1000);
 });
 
+test("erasure: the object in which a pass ends is replaced too", () => {
+  const remote = { ...bucketSettings, uploadIntervalMs: 7000 };
+  const ledger = new Ledger(1, { remote }).create({ ...tiered, "min.compaction.lag.ms": "9000" });
+  const { image } = ledger.cluster;
+  ledger.write("a=secret");
+  ledger.erase("a");
+  ledger.wait(5000).write("b=1");
+  expect(ledger.wait(4000).cluster.image.remoteLogOf(ledger.slot).chunks).toMatchObject([{ end: 3 }]);
+  ledger.awaitState("a", "removed");
+  expect([image.prefixOf(ledger.slot).end, image.remoteEndOf(ledger.slot)]).toEqual([2, 3]);
+  ledger.awaitState("a", "erased");
+  expect(ledger.findInFiles(["secret"])).toBeNull();
+});
+
 test("erasure: it downloads a ledger that is only in the bucket, and waits for the bucket", () => {
   const configs = { "remote.storage.enable": "true", "local.retention.ms": "0" };
   const ledger = new Ledger(1, { remote: bucketSettings }).create(configs);

@@ -1,6 +1,6 @@
 // Planted bugs in the erasure of keys.
 
-import type { PlantedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const filter = "src/server/background/chunks/record_filter.ts";
 const folder = "src/core/partition/erasure";
@@ -65,13 +65,6 @@ export const erasureBugs: readonly PlantedBug[] = [
     overrides: { actions: 120, bucket: 0, transactions: 0, retention: 0 },
   },
   {
-    name: "last-object-keeps-erased-records",
-    description: "the object in which the prefix ends stays in the bucket",
-    edits: [["src/core/partition/tiered_storage/uploader.ts", "|| old.end <= end", "|| true"]],
-    violation: /F5:.*chunks\//,
-    overrides: { bucket: 1, retention: 0 },
-  },
-  {
     name: "erased-before-the-cleanup",
     description: "an erasure is complete while the bucket has the replaced objects",
     edits: [
@@ -87,5 +80,15 @@ export const erasureBugs: readonly PlantedBug[] = [
       ["src/core/broker/produce/erasure_checks.ts", '["Delete", "Topic"', '["Write", "Topic"'],
     ],
     violation: /F6:/,
+  },
+];
+
+export const scriptedErasureBugs: readonly ScriptedBug[] = [
+  {
+    name: "last-object-keeps-erased-records",
+    description: "the object in which the prefix ends stays in the bucket",
+    edits: [["src/core/partition/tiered_storage/uploader.ts", "|| old.end <= end", "|| true"]],
+    violation: /Received: "chunks\//,
+    test: ["test/sim/broker/erasure.test.ts", "the object in which a pass ends"],
   },
 ];

@@ -6,6 +6,7 @@ import { diskBugs } from "./disks.ts";
 import { availabilityBugs } from "./availability.ts";
 import { idempotencyKeyBugs } from "./idempotency_keys.ts";
 import { scriptedKeyReadBugs } from "./key_reads.ts";
+import { scriptedErasureBugs } from "./erasure.ts";
 import { leavingBugs } from "./leaving.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
@@ -52,6 +53,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedShareBugs,
   ...scriptedJobBugs,
   ...scriptedKeyReadBugs,
+  ...scriptedErasureBugs,
   ...scriptedLeaseBugs,
   ...scriptedDelayBugs,
   ...idempotencyKeyBugs,
