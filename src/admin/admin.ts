@@ -31,3 +31,4 @@ export { lagFindingCodes } from "./lag_rules.ts";
 export * from "./partition_map.ts";
 export * from "./topics.ts";
 export * from "./transactions.ts";
+export { headersDroppedFor } from "../wire/job_options.ts";

@@ -5,6 +5,7 @@ import {
   type CopiedMarker,
   copyMarkers,
   type ErasureHost,
+  headersDroppedFor,
   restoreWaiting,
 } from "../admin/admin.ts";
 import { assert } from "../base/assert.ts";
@@ -12,7 +13,6 @@ import { calendar } from "../calendar/calendar.ts";
 import type { Client, Producer, ProducerOptions } from "../client/client.ts";
 import { delayTopicOf } from "../contracts/log/delays.ts";
 import { copiedMarkerOf, numberAt, RecordList, unset } from "../record_codec/record_codec.ts";
-import { headersDroppedFor } from "../wire/job_options.ts";
 import { addLine, type Location } from "./lines.ts";
 
 /** Large enough for batches of several kilobytes in each of 1,000 partitions. */

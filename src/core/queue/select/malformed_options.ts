@@ -1,10 +1,12 @@
 // Counts and logs the jobs whose options a tracked queue ignores. Our own interfaces reject such a job, but a
 // Kafka producer's is stored before the queue reads it.
 
+import type { Slot } from "../../../base/ids.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import { logPartition } from "../../partition/partition.ts";
 import type { ShareHost } from "../share_host.ts";
-import type { SuppliedPartition } from "./supplier.ts";
+
+type Partition = { readonly group: string; readonly slot: Slot };
 
 /** A producer with a mistake makes it in every job, so a queue is logged only this often. */
 const logIntervalMs = 60_000;
@@ -13,13 +15,13 @@ export class MalformedOptions {
   /** Jobs since this node started. */
   count = 0;
   readonly #host: ShareHost;
-  readonly #loggedAt = new WeakMap<SuppliedPartition, number>();
+  readonly #loggedAt = new WeakMap<Partition, number>();
 
   constructor(host: ShareHost) {
     this.#host = host;
   }
 
-  add(partition: SuppliedPartition, offset: number, header: string): void {
+  add(partition: Partition, offset: number, header: string): void {
     const { now } = this.#host;
     this.count += 1;
     if (now < (this.#loggedAt.get(partition) ?? -Infinity) + logIntervalMs) return;

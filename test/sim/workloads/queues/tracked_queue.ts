@@ -306,16 +306,17 @@ class Users {
     return this.#log;
   }
 
-  /** Cancels a job, brings it back with a reset, and sends its ID again (J10). Any failure ends that. */
+  /** Sends a job, resets the queue to it, and sends its ID again (J10). Any failure ends that. */
   *replay(): Task {
     const scenario = this.#scenario;
     const client = new Client(scenario);
     const headers = [textHeader(JobHeader.id, "old"), textHeader(JobHeader.ifExists, "skip")];
     const batch = buildBatch([this.#newJob(this.#newSend(), headers, null)]);
     const startOffset = yield* this.#produce(client, name, batch);
-    const cancel = { ...target, ids: [encoder.encode("old")], action: JobAction.cancel };
-    const canceled = yield* client.request(client.guessLeader(name, 0), "AlterJobs", 0, cancel);
-    if (startOffset < 0 || canceled?.counts[0] !== 1) return;
+    if (startOffset < 0) return;
+    const first = { groupId, topic: name, offsets: [startOffset] };
+    const scanned = yield* client.request(client.guessLeader(name, 0), "ConfirmJobs", 0, first);
+    if (scanned?.duplicates[0] !== 0) return;
     scenario.onProgress(groupId);
     const topics = [{ topicName: name, partitions: [{ partitionIndex: 0, startOffset }] }];
     const node = yield* client.findCoordinator(groupId);
