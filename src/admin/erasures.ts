@@ -121,7 +121,9 @@ function describe(host: ErasureHost, partition: number, keys: readonly Uint8Arra
   const { topic } = host;
   return host.atLeader(partition, async (leader) => {
     const response = await leader.call("DescribeErasures", { topic, partition, keys });
-    return checkResult(leader, response, `topic ${topic}`);
+    // That message names the topic itself.
+    const isUnerasable = response.errorCode === ErrorCode.POLICY_VIOLATION;
+    return checkResult(leader, response, isUnerasable ? "" : `topic ${topic}`);
   });
 }
 

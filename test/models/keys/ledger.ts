@@ -4,6 +4,7 @@ import {
   KafkaError,
   PartialHistoryError,
   UnorderedHistoryError,
+  UsageError,
 } from "../../../src/client/client.ts";
 import { Session } from "../../compat/differential/session.ts";
 import { topicResource } from "../../harness/kafka/apis.ts";
@@ -35,6 +36,8 @@ export async function outcomeOf(request: Promise<unknown>): Promise<Outcome> {
     return "done";
   } catch (error) {
     if (error instanceof KafkaError && rejections.test(error.codeName)) return "rejected";
+    // The declaration of a queue reports a topic that cannot have one as a mistake of its caller.
+    if (error instanceof UsageError && error.message.endsWith("(INVALID_CONFIG)")) return "rejected";
     throw error;
   }
 }
