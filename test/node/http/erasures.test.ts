@@ -122,6 +122,21 @@ test("erasure: every read of the key starts at its marker, from any position", a
   expect(out).toMatch(/^.*alice {2}\(erased\)\n.*new.*\n$/);
 });
 
+test("erasure: the records that other subscribers share do not bring a key back", async () => {
+  const topic = await createLedger("shared");
+  using others = await openEvents(`${urlOf("shared")}/records`);
+  for (const value of ["first", "second"]) {
+    await topic.send(value, { key });
+    expect(await others.values(1)).toEqual([value]);
+  }
+  await topic.erase({ key });
+  await others.values(1);
+  using stream = await openEvents(`${urlOf("shared")}/records?key=${key}&from=0:4`);
+  expect((await stream.nextOf("record")).data).toMatchObject({ erased: true });
+  const { body } = await get(`${urlOf("shared")}/records?key=${key}&from=0:4&wait=1s`);
+  expect(body.records.map(textOf)).toEqual(["marker"]);
+});
+
 test("erasure: a topic that was not always keyed gets a marker in every partition", async () => {
   const topic = await createSpread("spread");
   await topic.erase({ key });
