@@ -21,8 +21,10 @@ import {
   type ErasureStatus,
   isMarkerVisible,
 } from "../contracts/operations/erasures.ts";
+import { keyErasureConfig } from "../contracts/operations/keys.ts";
 import { codeOf } from "../wire/acls.ts";
 import { partitionOfKey } from "../wire/murmur2.ts";
+import { describeConfigsOfTopics } from "./configs.ts";
 import { cancelDelayedByKey } from "./delay_listing.ts";
 import { describeDelays, lookUpDelayed } from "./delays.ts";
 import { checkResult, type Endpoint } from "./endpoint.ts";
@@ -105,7 +107,10 @@ export async function describeErasure(host: ErasureHost, key: Uint8Array): Promi
 export function mayHaveErasures(host: ErasureHost): Promise<boolean> {
   return host.atAnyNode(async (node) => {
     if (node.newestVersion("DescribeErasures") < 0) return false;
-    const request = { topic: host.topic, partition: 0, keys: [] };
+    const { topic } = host;
+    const configs = await describeConfigsOfTopics(node, [topic], [keyErasureConfig], () => {});
+    if (configs.has(topic)) return configs.get(topic)?.[0]?.value === "true";
+    const request = { topic, partition: 0, keys: [] };
     return (await node.call("DescribeErasures", request)).errorCode !== ErrorCode.POLICY_VIOLATION;
   });
 }
