@@ -81,6 +81,22 @@ const steps = {
     const warm = times.slice(jobs / 5).sort((a, b) => a - b);
     return 1000 * warm[warm.length >> 1];
   },
+  /** Lookups per second from 64 callers, for five seconds. Known IDs are spread over the last 100,000 jobs. */
+  async lookUp() {
+    const isKnown = load === "known";
+    await queue.lookUp("warm-up");
+    const end = performance.now() + 5000;
+    let count = 0;
+    const caller = async () => {
+      while (performance.now() < end) {
+        const age = 1 + ((count++ * 7919) % Math.min(jobs, 100_000));
+        const job = await queue.lookUp(isKnown ? jobs - age : `unknown-${count}`);
+        if ((job !== null) !== isKnown) process.exit(1);
+      }
+    };
+    const seconds = await secondsOf(() => Promise.all(Array.from({ length: 64 }, caller)));
+    return count / seconds;
+  },
   /** The Unix ms at which the first job starts, and at which the last job can be looked up. */
   async resume() {
     const { promise, resolve } = Promise.withResolvers();

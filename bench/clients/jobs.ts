@@ -17,26 +17,31 @@ const loads = {
   "round-trip": ["call", 500, 500],
 } as const;
 const units = { work: "jobs/s", add: "jobs/s", call: "ms" };
-const names = [...Object.keys(loads), "million"];
+const names = [...Object.keys(loads), "lookups", "million"];
 
 const command = new Command("bun run bench:jobs")
   .addArgument(new Argument("[loads...]").choices(names).default(names))
   .option("--rounds <count>", "runs of each system, of which the median counts", Number, 3)
   .option("--scale <factor>", "multiplies the numbers of jobs", Number, 1)
+  .option("--baseline <path>", "another Pyralog executable, to run beside this one")
   .parse();
-const { rounds, scale } = command.opts<{ rounds: number; scale: number }>();
+const { rounds, scale, baseline } = command.opts<{
+  rounds: number;
+  scale: number;
+  baseline?: string;
+}>();
 const selected: readonly string[] = command.processedArgs[0];
 const script = join(import.meta.dir, "jobs.mjs");
 const show = (samples: readonly number[]) =>
   `${rounded(median(samples))} (${samples.map(rounded).join(", ")})`;
 
 async function compare(): Promise<void> {
-  await using peers = await startQueueSystems(script);
+  await using peers = await startQueueSystems(script, baseline);
   for (const [load, [step, ...sizes]] of Object.entries(loads)) {
     if (!selected.includes(load)) continue;
-    const sides = peers.systems.map((target, i) => ({
+    const sides = peers.systems.map((target) => ({
       target,
-      jobs: Math.ceil(scale * (sizes[i] ?? 0)),
+      jobs: Math.ceil(scale * (sizes[Number(target.system === "bullmq")] ?? 0)),
       figures: new Array<number>(),
       micros: new Array<number>(),
     }));
@@ -54,8 +59,25 @@ async function compare(): Promise<void> {
       console.log(
         `${load}, ${target.label}: ${show(figures)} ${units[step]}; ${show(micros)} µs of the server per job`,
       );
-    const [ours = [], theirs = []] = sides.map(({ figures }) => figures);
-    console.log(`${load}: ratio ${rounded(median(pairRatios(ours, theirs)))}`);
+    const [ours, ...others] = sides;
+    for (const { target, figures } of others) {
+      const ratio = median(pairRatios(ours?.figures ?? [], figures));
+      console.log(`${load}: ratio to ${target.label} ${rounded(ratio)}`);
+    }
+  }
+}
+
+/** A queue that has finished a million jobs. */
+async function measureLookups(): Promise<void> {
+  await using peers = await startQueueSystems(script);
+  const { target } = peers.node;
+  const options = { load: "ids", jobs: Math.ceil(1e6 * scale), name: "lookups" };
+  for (const step of ["add", "work"]) await peers.run(target, { ...options, step });
+  for (const load of ["unknown", "known"]) {
+    const figures = [];
+    for (let round = 0; round < rounds; round += 1)
+      figures.push(Number(await peers.run(target, { ...options, load, step: "lookUp" })));
+    console.log(`lookups, ${load} IDs after ${options.jobs} jobs: ${show(figures)} per second`);
   }
 }
 
@@ -95,4 +117,5 @@ async function measureMillion(): Promise<void> {
 
 exitOnSignals();
 if (selected.some((load) => load in loads)) await compare();
+if (selected.includes("lookups")) await measureLookups();
 if (selected.includes("million")) await measureMillion();

@@ -9,9 +9,13 @@ import {
   bool,
   bytes,
   int16,
+  int32,
+  int64,
   partitionIndex,
   string,
 } from "../schema.ts";
+
+const pageChecksums = array({ id: int32, checksum: int64 });
 
 export const ExportShareState = api("ExportShareState", {
   key: 1040,
@@ -22,7 +26,15 @@ export const ExportShareState = api("ExportShareState", {
     /** The response has only the versions. */
     omitsStates: bool,
     /** The state is left out if it still has `knownVersion`. */
-    partitions: array({ topic: string, partition: partitionIndex, knownVersion: string }),
+    partitions: array({
+      topic: string,
+      partition: partitionIndex,
+      knownVersion: string,
+      /** The `pageChecksums` of the importing cluster. The state leaves out the pages that it has. */
+      knownPages: pageChecksums.tag(0),
+    }),
+    /** With `omitsStates`, the response has the `pageChecksums`. */
+    includesChecksums: bool.tag(0),
   },
   response: {
     errorCode: int16,
@@ -35,6 +47,9 @@ export const ExportShareState = api("ExportShareState", {
       version: string,
       /** Opaque to clients. Empty if it is left out. */
       state: bytes,
+      pageChecksums: pageChecksums.tag(0),
+      /** The IDs of the `knownPages` that the state leaves out. */
+      keptPages: array(int32).tag(1),
     }),
   },
 });

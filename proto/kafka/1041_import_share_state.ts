@@ -9,6 +9,7 @@ import {
   bool,
   bytes,
   int16,
+  int32,
   int64,
   partitionIndex,
   string,
@@ -36,6 +37,11 @@ export const ImportShareState = api("ImportShareState", {
       baseOffset: int64,
       /** The other cluster has stopped, so no job has run since the export. */
       isFinal: bool.tag(0),
+      /** From the export. The state gets these pages from the one that it replaces. */
+      keptPages: array(int32).tag(1),
+      /** The records of the results topic from offset `resultsFrom` on are this much further on here. */
+      resultsFrom: int64.tag(2),
+      resultsShift: int64.tag(3),
     }),
   },
   response: {

@@ -106,6 +106,22 @@ export const shareTables = {
   "share-turn": table(13, "ShareTurn", { group: string, claim: int64, isGranted: bool }),
   /** Like `share-retry`, but has the leader create the state and track its jobs. */
   "share-track": table(14, "ShareTrack", { request: int64, group: string, owner: string }),
+  /** To the leader of the results topic in the envelope. The batches get consecutive offsets. */
+  "results-append": table(30, "ResultsAppend", {
+    request: int64,
+    owner: string,
+    batches: array(bytes),
+  }),
+  "results-appended": table(31, "ResultsAppended", { ...response, baseOffset: int64 }),
+  "results-read": table(32, "ResultsRead", {
+    request: int64,
+    results: array({ offset: int64, key: bytes }),
+  }),
+  /** In request order. A value is null unless its offset has a record with that key. */
+  "results-found": table(33, "ResultsFound", {
+    ...response,
+    results: array({ value: bytes.nullable() }),
+  }),
 };
 
 type Tables = typeof shareTables;

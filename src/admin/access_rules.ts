@@ -9,7 +9,9 @@ import {
 } from "../contracts/access/acls.ts";
 import { rangeBits } from "../contracts/access/ip_bits.ts";
 import type { QuotaEntity } from "../contracts/access/quotas.ts";
-import { delayTopicOf, targetOf } from "../contracts/log/delays.ts";
+import { delayTopicOf } from "../contracts/log/delays.ts";
+import { mainTopicOf } from "../contracts/log/internal_topics.ts";
+import { jobsTopicOf } from "../contracts/log/results.ts";
 
 const userType = "User:";
 
@@ -109,10 +111,11 @@ function findDelayTopicProblem({ resourceName: name, patternType }: Acl): string
   const isPrefix = patternType === "Prefixed";
   const coversAll =
     isPrefix && name.startsWith(delayPrefixMin) && delayTopicOf("").startsWith(name);
-  const target = coversAll ? "" : targetOf(name);
+  const target = coversAll ? "" : mainTopicOf(name);
   if (target === null) return null;
   const end = isPrefix ? "*" : "";
-  return `no ACL applies to "${name}${end}", because a delay topic has the ACLs of its topic; name "${target}${end}" instead`;
+  const kind = jobsTopicOf(name) === null ? "a delay topic" : "a results topic";
+  return `no ACL applies to "${name}${end}", because ${kind} has the ACLs of its topic; name "${target}${end}" instead`;
 }
 
 function findTopicProblem({ resourceName: name, patternType }: Acl): string | null {

@@ -16,6 +16,7 @@ export * from "./health.ts";
 export * from "./imports.ts";
 export * from "./job_protocol/job_actions.ts";
 export * from "./job_protocol/job_sends.ts";
+export { JobLookups } from "./job_protocol/job_lookups.ts";
 export * from "./job_protocol/job_waits.ts";
 export * from "./job_protocol/jobs.ts";
 export * from "./keyed_topics.ts";

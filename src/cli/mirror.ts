@@ -27,7 +27,7 @@ import { profileNamed } from "./profiles.ts";
 import { statusPrinter } from "./progress.ts";
 import { findFailoverConflicts, MirroredSchemas } from "./schema/mirrored_schemas.ts";
 import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
-import { targetOf } from "../contracts/log/delays.ts";
+import { mainTopicOf } from "../contracts/log/internal_topics.ts";
 
 export interface MirrorFlags extends ClusterTarget {
   readonly from: string;
@@ -145,8 +145,8 @@ function topicsOf(
     entries.some(({ matches }) => matches(name)) &&
     !excludes(name) &&
     partitionOfKey(Buffer.from(name), shards) === index - 1;
-  // A delay topic goes with its target, unless it is excluded.
-  const selects = (name: string) => !excludes(name) && selectsTopic(targetOf(name) ?? name);
+  // A companion goes with its main topic, unless it is excluded.
+  const selects = (name: string) => !excludes(name) && selectsTopic(mainTopicOf(name) ?? name);
   const required =
     topics === undefined || shards > 1 ? [] : entries.filter(({ pattern }) => !excludes(pattern));
   return Object.assign(selects, { entries: required });

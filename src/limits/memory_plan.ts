@@ -151,6 +151,11 @@ export function responseBytesMaxOf({ responses, state }: Budgets): number {
   return Math.min(messageBytesMax, Math.max(responses.capacity, state.used));
 }
 
+/** The part of `state` that the outcomes of all tracked queues may take (ADR 405). */
+export function outcomeBytesMaxOf({ state }: Budgets): number {
+  return Math.floor(state.capacity / 6);
+}
+
 /** The owner of what the node holds for itself, or has inherited in a failover. */
 export const nodeOwner = internalPrincipal;
 

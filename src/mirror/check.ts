@@ -34,7 +34,7 @@ import {
   findUnmatched,
 } from "./obstacles.ts";
 import { findOwnership, isPromoted } from "./ownership.ts";
-import { targetOf } from "../contracts/log/delays.ts";
+import { mainTopicOf } from "../contracts/log/internal_topics.ts";
 import { offsetGapsConfig } from "../contracts/operations/offset_gaps.ts";
 
 interface CheckOptions {
@@ -147,7 +147,7 @@ class Check {
     entries: readonly ConfigEntry[],
   ): Promise<void> {
     // The destination would need its target first, and gives it the layout of that.
-    if (targetOf(name) !== null) return;
+    if (mainTopicOf(name) !== null) return;
     const { configs: overrides, replicas } = this.#options;
     const validate = async (configs: ConfigOverrides) => {
       const all = { ...configs, ...overrides, [mirrorSourceConfig]: source };

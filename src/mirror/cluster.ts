@@ -39,7 +39,8 @@ import {
   type Promotion,
 } from "../contracts/operations/mirror.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
-import { mirrorClientId, targetOf } from "../contracts/log/delays.ts";
+import { mirrorClientId } from "../contracts/log/delays.ts";
+import { mainTopicOf } from "../contracts/log/internal_topics.ts";
 import { featureName } from "../contracts/operations/features.ts";
 
 export interface Clusters {
@@ -82,7 +83,7 @@ export class Cluster implements AsyncDisposable {
   async topics(selects: Selector) {
     const { clusterId, topics } = await this.admin.cluster();
     const selected = topics.filter(
-      ({ name, internal }) => (!internal || targetOf(name) !== null) && selects(name),
+      ({ name, internal }) => (!internal || mainTopicOf(name) !== null) && selects(name),
     );
     return { id: clusterId ?? "", topics: new Map(selected.map((each) => [each.name, each])) };
   }

@@ -1,6 +1,7 @@
 // Which topic configs a mirror copies. It copies effective values, including the source's broker
 // defaults, because a different default retention or cleanup policy would delete records.
 
+import { resultGroupsConfig } from "../contracts/log/results.ts";
 import type { ConfigEntry } from "../admin/admin.ts";
 import { ignoredReason } from "../contracts/operations/ineffective_configs.ts";
 import { delayBytesMaxConfig } from "../contracts/log/delays.ts";
@@ -32,6 +33,7 @@ const copiedConfigs: ReadonlySet<string> = new Set([
   keyErasureConfig,
   keyIndexConfig,
   keyPartitionerConfig,
+  resultGroupsConfig,
 ]);
 
 /** Returns why a config of the source is not copied, or null if it is. */

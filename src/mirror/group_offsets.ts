@@ -213,7 +213,7 @@ export class GroupOffsets {
       case "unsupported":
         return this.#copyOffsets(positions, ends);
       case "denied":
-        return `group ${group} cannot be copied; grant Read on its topics in both clusters, and ClusterAction in the destination`;
+        return `group ${group} cannot be copied; grant Read on its topics in both clusters, Read on the group in the source if it stores results, and ClusterAction in the destination`;
       case "has-members":
         return membersMessageOf(group);
       case "changed":

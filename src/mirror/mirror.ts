@@ -43,8 +43,8 @@ import { findLeftBehind, findUnmatched } from "./obstacles.ts";
 import { findOwnership, isPromoted, savePromotions } from "./ownership.ts";
 import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts";
 import { queueConfigChanges } from "./queue_configs.ts";
-import { targetOf } from "../contracts/log/delays.ts";
-import { overridesFor } from "./delays.ts";
+import { mainTopicOf } from "../contracts/log/internal_topics.ts";
+import { overridesFor } from "./companions.ts";
 import { offsetGapsConfig } from "../contracts/operations/offset_gaps.ts";
 import { DelayGate } from "./delay_gate.ts";
 import { SeenEntries } from "./seen_entries.ts";
@@ -278,16 +278,16 @@ export class Mirror {
     const missing = absent.filter(
       (each) =>
         recopies(each.name) ||
-        recopies(targetOf(each.name) ?? each.name) ||
+        recopies(mainTopicOf(each.name) ?? each.name) ||
         !(owned && isPromoted(owned, each)),
     );
     if (missing.length > 0 && !wasCreating) {
-      const create = (isDelays: boolean) =>
+      const create = (isCompanion: boolean) =>
         forEachConcurrently(
-          missing.filter(({ name }) => (targetOf(name) !== null) === isDelays),
+          missing.filter(({ name }) => (mainTopicOf(name) !== null) === isCompanion),
           (topic) => this.#create(theirs.id, topic),
         );
-      // A delay topic cannot exist before its target.
+      // A companion cannot exist before its main topic.
       this.#creation = create(false)
         .then(() => create(true))
         .finally(() => (this.#creation = null));

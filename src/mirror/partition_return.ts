@@ -235,6 +235,11 @@ export class PartitionReturn implements PartitionId {
     return base + count;
   }
 
+  /** After `copy`, for a partition whose offsets all have records: how far those from `from` on have moved. */
+  get shift(): { readonly from: number; readonly by: number } {
+    return { from: this.#setup.promotedAt, by: this.sourceEnd - this.end };
+  }
+
   /**
    * After `copy`, returns where the records from a registered position on are in the source. It leaves
    * out those after the promotion unless the source has exactly these records there.

@@ -35,10 +35,10 @@ import {
 import { savePromotions } from "./ownership.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
 import { copyQueueConfigs } from "./queue_configs.ts";
-import { findUnpaused } from "./delays.ts";
+import { findUnpaused } from "./companions.ts";
 import { findGaps, leaveGaps } from "./failover_gaps.ts";
 import { offsetGapsConfig } from "../contracts/operations/offset_gaps.ts";
-import { targetOf } from "../contracts/log/delays.ts";
+import { mainTopicOf } from "../contracts/log/internal_topics.ts";
 
 export interface PromotedPartition extends PartitionId {
   /** The offset of the first record that the destination accepts. */
@@ -234,7 +234,7 @@ export async function failOver(
   const endsOf = (topic: Mirrored) => partitionsOf(topic).map((id) => ends.get(keyOf(id)) ?? -1);
   const gaps = new Map<string, string>();
   const failures = new Map<string, string>();
-  for (const [name, message] of schemaConflicts) failures.set(targetOf(name) ?? name, message);
+  for (const [name, message] of schemaConflicts) failures.set(mainTopicOf(name) ?? name, message);
   const leaveGapsOf = async (topic: Mirrored): Promise<void> => {
     if (skippedOffsets === 0) {
       const config = await findGaps(destination, topic, endsOf(topic));
@@ -245,8 +245,8 @@ export async function failOver(
     if (unavailable >= 0) throw new Error(`partition ${unavailable} is unavailable`);
     gaps.set(topic.name, await leaveGaps(destination, topic, skippedOffsets));
   };
-  // Only its leader reads a delay topic.
-  const read = all.filter(({ name }) => targetOf(name) === null && !failures.has(name));
+  // No client stores offsets of a delay topic or a results topic.
+  const read = all.filter(({ name }) => mainTopicOf(name) === null && !failures.has(name));
   await forEachConcurrently(read, (topic) =>
     leaveGapsOf(topic).catch((error: unknown) =>
       failures.set(
@@ -255,7 +255,7 @@ export async function failOver(
       ),
     ),
   );
-  const topics = all.filter(({ name }) => !failures.has(targetOf(name) ?? name));
+  const topics = all.filter(({ name }) => !failures.has(mainTopicOf(name) ?? name));
   return {
     partitions: await makeWritable(destination, topics, topics.flatMap(endsOf), log, gaps),
     failures,

@@ -3,6 +3,7 @@
 //
 // An import names the version that it replaces, which was read before the export. So it never replaces a
 // state that a promotion, a second mirror or a worker in the destination has stored since the export.
+// That also lets it keep the pages that have not changed, which the export leaves out.
 
 import { checkResult, keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
@@ -17,6 +18,8 @@ export interface OffsetMapping {
   readonly baseOffset: number;
   /** Both clusters have all of these records, and no job runs in the exporting one any more. */
   readonly isFinal: boolean;
+  /** How far the records of the results topic have moved, from an offset on. */
+  readonly resultsShift?: { readonly from: number; readonly by: number } | undefined;
 }
 
 /** By `keyOf`: the versions in both clusters of the states that were copied whole. */
@@ -31,6 +34,7 @@ const attemptsMax = 3;
 const outcomes: Readonly<Record<number, Exclude<CopyOutcome["kind"], "copied">>> = {
   [ErrorCode.UNSUPPORTED_VERSION]: "unsupported",
   [ErrorCode.CLUSTER_AUTHORIZATION_FAILED]: "denied",
+  [ErrorCode.GROUP_AUTHORIZATION_FAILED]: "denied",
   [ErrorCode.TOPIC_AUTHORIZATION_FAILED]: "denied",
   [ErrorCode.NON_EMPTY_GROUP]: "has-members",
   [ErrorCode.FENCED_STATE_EPOCH]: "changed",
@@ -76,23 +80,29 @@ async function copyOnce(
     topic,
     partition: partitionIndex(partition),
   }));
-  const current = await exportStates(
-    destination,
-    group,
-    ids.map((id) => ({ ...id, knownVersion: "" })),
-    true,
-  );
-  const remaining = partitions.map(({ ranges, baseOffset, isFinal }, i) => {
-    const id = elementAt(ids, i);
-    const expectedVersion = elementAt(current, i).version;
-    const known = copied.get(keyOf(id));
-    const knownVersion = known?.destination === expectedVersion ? known.source : "";
-    return { ...id, ranges, baseOffset, isFinal, expectedVersion, knownVersion };
+  const queries = ids.map((id) => ({ ...id, knownVersion: "", knownPages: [] }));
+  const [ours, theirs] = await Promise.all([
+    exportStates(destination, group, queries, "versions"),
+    exportStates(source, group, queries, "versions"),
+  ]);
+  const outdated = partitions.flatMap(({ ranges, baseOffset, isFinal, resultsShift }, i) => {
+    const query = elementAt(queries, i);
+    const known = copied.get(keyOf(query));
+    const { version } = elementAt(theirs, i);
+    const isCopied = known?.destination === ours[i]?.version && known?.source === version;
+    const shift = { resultsFrom: resultsShift?.from ?? 0, resultsShift: resultsShift?.by ?? 0 };
+    return isCopied || version === "" ? [] : [{ ...query, ranges, baseOffset, isFinal, ...shift }];
+  });
+  const current =
+    outdated.length > 0 ? await exportStates(destination, group, outdated, "checksums") : [];
+  const remaining = outdated.map((each, i) => {
+    const { version, pageChecksums } = elementAt(current, i);
+    return { ...each, expectedVersion: version, knownPages: pageChecksums };
   });
   const truncated: PartitionId[] = [];
   let count = 0;
   while (remaining.length > 0) {
-    const exported = await exportStates(source, group, remaining, false);
+    const exported = await exportStates(source, group, remaining, "states");
     const changed = remaining
       .splice(0, exported.length)
       .map((each, i) => ({ ...each, ...elementAt(exported, i) }))
@@ -128,11 +138,13 @@ async function exportStates(
     topic: string;
     partition: ReturnType<typeof partitionIndex>;
     knownVersion: string;
+    knownPages: readonly { readonly id: number; readonly checksum: number }[];
   }[],
-  omitsStates: boolean,
+  wanted: "versions" | "checksums" | "states",
 ) {
+  const options = { omitsStates: wanted !== "states", includesChecksums: wanted === "checksums" };
   return network.atCoordinator(groupId, async (node) => {
-    const response = await node.call("ExportShareState", { groupId, omitsStates, partitions });
+    const response = await node.call("ExportShareState", { groupId, ...options, partitions });
     return checkResult(node, response, `group ${groupId}`).partitions;
   });
 }

@@ -32,8 +32,9 @@ import type { Log } from "./partition_copy.ts";
 import { PartitionReturn, rollbackGroup } from "./partition_return.ts";
 import { copyQueueConfigs } from "./queue_configs.ts";
 import { copyQueueStates } from "./queue_states.ts";
+import { jobsTopicOf, resultsTopicOf } from "../contracts/log/results.ts";
 import { delayPausedConfig, targetOf } from "../contracts/log/delays.ts";
-import { adoptDelayTopics, findUnpaused } from "./delays.ts";
+import { adoptCompanions, copyResultGroups, findUnpaused } from "./companions.ts";
 
 export interface RollbackOptions {
   readonly topics: Selector;
@@ -85,11 +86,15 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
       if (byKey.get(keyOf(id))?.addPosition(offset) === false)
         return `group ${group} has not read ${keyOf(id)} from offset ${offset}, which the source has deleted; let it catch up, or use --exclude-groups`;
   await forEachConcurrently(partitions, (each) => each.resume());
-  const stray = partitions.find(({ strayFrom }) => strayFrom !== null);
+  // Nothing reads a results topic in order, so the results that were never copied are in no one's way.
+  const stray = partitions.find(
+    ({ topic, strayFrom }) => strayFrom !== null && jobsTopicOf(topic) === null,
+  );
   if (stray !== undefined && !options.ignoresStrays)
     return `another producer has written to ${keyOf(stray)} in the source, from offset ${stray.strayFrom}, and groups could skip those records; stop it, save them with "pyralog --profile SOURCE export", and add --ignore-stray-records`;
 
   await options.copySchemas(new Set(names));
+  await copyResultGroups(destination, source, names);
   let copied = 0;
   const onCopied = (count: number) =>
     options.onProgress(`copied ${plural((copied += count), "record")}`);
@@ -141,8 +146,11 @@ async function returnGroup(
   if (used.length === 0) return null;
   if (type === "share") {
     const partitions = [];
-    for (const { position, copy } of used)
-      partitions.push({ ...position, ...(await copy.mapFrom(position.offset)) });
+    for (const { position, copy } of used) {
+      const results = byKey.get(keyOf({ topic: resultsTopicOf(position.topic), partition: 0 }));
+      const mapping = await copy.mapFrom(position.offset);
+      partitions.push({ ...position, ...mapping, resultsShift: results?.shift });
+    }
     const outcome = await copyQueueStates(move, {
       group,
       partitions,
@@ -218,7 +226,7 @@ async function planRollback(
   for (const { name } of await destination.mirroredTopics(selects)) topics.delete(name);
   const names = [...topics.keys()];
   const recorded = await destination.promotions(names);
-  await adoptDelayTopics(source, names, recorded);
+  await adoptCompanions(source, names, recorded);
   const theirs = await source.topics(selects);
   const limits = await source.configs(names);
   const configs = await destination.configs(names);

@@ -1,41 +1,61 @@
-// Waits for the outcomes of a queue's jobs by polling, so that no failover can lose an event (ADR 328). One
-// request covers all awaited jobs.
+// Waits for the outcomes of a queue's jobs (ADR 406). One request covers all awaited jobs, and the leader holds
+// it until one of them finishes. Every response is a lookup, so no failover can lose an event.
+//
+// A new wait needs a new request, which ends the one that is being held. So two requests can be in flight,
+// each on a *lane* of its own.
 
 import { isFinished } from "../../text/job_summary.ts";
-import {
-  idBytesOf,
-  type JobHost,
-  lookUpDelayedJob,
-  lookUpQueuedJobs,
-  type StoredJob,
-} from "./jobs.ts";
 import type { QueueId } from "../queues.ts";
+import { lookUpJobs } from "./job_lookups.ts";
+import { idBytesOf, type JobHost, type StoredJob } from "./jobs.ts";
 
-interface Wait {
+export interface WaitHost {
+  /** A request on one lane must not wait for a request on the other. */
+  hostOf(lane: number): JobHost;
+  /** Whether the error may pass, as in a failover. */
+  isTransient(error: unknown): boolean;
+}
+
+export interface WaitOptions {
+  /** How soon a first response is needed, because the wait will end or report then. */
+  readonly firstMs?: number;
+  /** Ends the wait at other changes too. The leader does not report those, so it holds a request only this long. */
+  readonly watch?: { readonly intervalMs: number; hasChanged(job: StoredJob | null): boolean };
+}
+
+interface Wait extends WaitOptions {
   readonly id: string;
-  /** These two are on the clock of `performance.now`. */
+  /** On the clock of `performance.now`. */
   readonly startedAt: number;
-  pollAt: number;
-  /** The job is in the queue, so its delay topic need not be asked again. */
-  isQueued: boolean;
   /** Undefined before the first response. */
   job: StoredJob | null | undefined;
   end(): void;
   fail(error: unknown): void;
 }
 
-/** A job is polled at intervals of a quarter of its wait so far, within these bounds. */
+const holdMs = 1000;
+/** However fast jobs finish, the leader looks up at most about this many IDs per ms for these waits. */
+const idsPerMs = 10;
+/** If requests are not held, a job is polled at a quarter of its wait so far, within these bounds. */
 const intervalMsMin = 5;
 const intervalMsMax = 500;
 
 export class JobWaits {
-  readonly #host: JobHost;
+  readonly #host: WaitHost;
   readonly #queue: QueueId;
   readonly #waits = new Set<Wait>();
+  readonly #waiterId = 1 + Math.floor(Math.random() * 2 ** 52);
+  readonly #freeLanes = [1, 0];
+  /** The waits of the latest request, while that is in flight. */
+  #covered: ReadonlySet<Wait> | null = null;
+  #hasNewWaits = false;
+  /** The earliest times of the next request: with a new wait, and without one. */
+  #sendAt = 0;
+  #repeatAt = 0;
   #timer: NodeJS.Timeout | undefined;
-  #isPolling = false;
+  #isSendQueued = false;
 
-  constructor(host: JobHost, queue: QueueId) {
+  constructor(host: WaitHost, queue: QueueId) {
     this.#host = host;
     this.#queue = queue;
   }
@@ -44,9 +64,13 @@ export class JobWaits {
    * Resolves to the job, without its record, once it has finished. At the signal, it resolves to the last
    * response: an unfinished job, null for an unknown ID, or undefined if there has been none.
    */
-  wait(id: string, signal: AbortSignal): Promise<StoredJob | null | undefined> {
+  wait(
+    id: string,
+    signal: AbortSignal,
+    options: WaitOptions = {},
+  ): Promise<StoredJob | null | undefined> {
     return new Promise((resolve, reject) => {
-      idBytesOf(this.#host, id);
+      idBytesOf(this.#host.hostOf(0), id);
       if (signal.aborted) return resolve(undefined);
       const remove = (): void => {
         signal.removeEventListener("abort", end);
@@ -55,63 +79,79 @@ export class JobWaits {
       };
       const end = (): void => (remove(), resolve(wait.job));
       const fail = (error: unknown): void => (remove(), reject(error));
-      const startedAt = performance.now();
-      const wait: Wait = { id, startedAt, pollAt: 0, isQueued: false, job: undefined, end, fail };
+      const wait: Wait = {
+        ...options,
+        id,
+        startedAt: performance.now(),
+        job: undefined,
+        end,
+        fail,
+      };
       signal.addEventListener("abort", end);
       this.#waits.add(wait);
-      if (!this.#isPolling) this.#pollIn(0);
+      this.#hasNewWaits = true;
+      this.#schedule();
     });
   }
 
-  #pollIn(delayMs: number): void {
+  #schedule(): void {
+    if (this.#isSendQueued) return;
+    this.#isSendQueued = true;
+    // The waits of one turn share a request, without the millisecond of a timer.
+    setImmediate(() => {
+      this.#isSendQueued = false;
+      this.#sendIfDue();
+    });
+  }
+
+  #sendIfDue(): void {
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => void this.#poll(), delayMs);
-  }
-
-  async #poll(): Promise<void> {
-    this.#isPolling = true;
+    if (this.#waits.size === 0 || (this.#covered !== null && !this.#hasNewWaits)) return;
     const now = performance.now();
-    // A job joins an earlier request once half of its interval has passed, so that requests are shared.
-    const due = [...this.#waits].filter((each) => each.pollAt - intervalOf(each, now) / 2 <= now);
+    const delayMs = (this.#hasNewWaits ? this.#sendAt : this.#repeatAt) - now;
+    if (delayMs >= 1) return void (this.#timer = setTimeout(() => this.#sendIfDue(), delayMs));
+    const lane = this.#freeLanes.pop();
+    if (lane !== undefined) void this.#send(lane, now);
+  }
+
+  async #send(lane: number, sentAt: number): Promise<void> {
+    const waits = new Set(this.#waits);
+    const ids = [...new Set(waits.values().map(({ id }) => id))];
+    let waitMs = holdMs;
+    let intervalMs = intervalMsMax;
+    for (const { job, firstMs = Infinity, watch, startedAt } of waits) {
+      waitMs = Math.min(waitMs, watch?.intervalMs ?? holdMs, job === undefined ? firstMs : holdMs);
+      const ownMs = watch?.intervalMs ?? Math.max(intervalMsMin, (sentAt - startedAt) / 4);
+      intervalMs = Math.min(intervalMs, ownMs);
+    }
+    this.#covered = waits;
+    this.#hasNewWaits = false;
+    this.#sendAt = sentAt + Math.min(intervalMsMax, ids.length / idsPerMs);
+    this.#repeatAt = Math.max(this.#sendAt, sentAt + intervalMs);
     try {
-      await this.#lookUp(due);
+      const wait = { waitMs: Math.floor(waitMs), waiterId: this.#waiterId };
+      const jobs = await lookUpJobs(this.#host.hostOf(lane), this.#queue, ids, false, wait);
+      this.#onResponse(waits, new Map(ids.map((id, i) => [id, jobs[i] ?? null])));
     } catch (error) {
-      for (const wait of due) wait.fail(error);
+      if (!this.#host.isTransient(error)) for (const wait of waits) wait.fail(error);
     }
-    const after = performance.now();
-    for (const wait of due)
-      if (wait.job && isFinished(wait.job.state)) wait.end();
-      else wait.pollAt = after + intervalOf(wait, after);
-    this.#isPolling = false;
-    let next = Infinity;
-    for (const { pollAt } of this.#waits) next = Math.min(next, pollAt);
-    if (next !== Infinity) this.#pollIn(Math.max(0, next - after));
+    if (this.#covered === waits) this.#covered = null;
+    this.#freeLanes.push(lane);
+    this.#schedule();
   }
 
-  async #lookUp(waits: readonly Wait[]): Promise<void> {
-    const host = this.#host;
-    const queue = this.#queue;
-    const unseen = waits.filter(({ isQueued }) => !isQueued);
-    const delayed = new Set<Wait>();
-    if (unseen.length > 0 && (await host.hasDelays(queue.topic)))
-      await Promise.all(
-        unseen.map(async (wait) => {
-          const job = await lookUpDelayedJob(host, queue.topic, wait.id);
-          if (job === null) return;
-          wait.job = job;
-          delayed.add(wait);
-        }),
-      );
-    const rest = waits.filter((wait) => !delayed.has(wait));
-    const ids = rest.map(({ id }) => id);
-    const jobs = await lookUpQueuedJobs(host, queue, ids, false);
-    for (const [i, wait] of rest.entries()) {
-      wait.job = jobs[i] ?? null;
-      wait.isQueued = wait.job !== null;
+  #onResponse(waits: ReadonlySet<Wait>, jobs: ReadonlyMap<string, StoredJob | null>): void {
+    const isLatest = this.#covered === waits;
+    for (const wait of waits) {
+      const job = jobs.get(wait.id) ?? null;
+      const hasFinished = job !== null && isFinished(job.state);
+      // An earlier request can return after a later one, with an older state.
+      if (!hasFinished && !isLatest && wait.job !== undefined) continue;
+      wait.job = job;
+      if (!hasFinished && wait.watch?.hasChanged(job) !== true) continue;
+      wait.end();
+      // This job has ended the request, so the leader may well hold the next one.
+      if (isLatest && hasFinished) this.#repeatAt = this.#sendAt;
     }
   }
-}
-
-function intervalOf({ startedAt }: Wait, now: number): number {
-  return Math.min(intervalMsMax, Math.max(intervalMsMin, (now - startedAt) / 4));
 }

@@ -268,15 +268,24 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     // The result of a delayed send names its job too.
     const selection = "id" in job ? { id: job.id } : job;
     checkOptions("lookUp", selection, oneJobRules);
-    const { host, queue } = this.#jobs;
+    const { host, queue, lookups } = this.#jobs;
     try {
-      const found = await admin.lookUpJob(host, queue, selection);
+      const found = await ("id" in selection
+        ? lookups.lookUp(selection.id)
+        : admin.lookUpJob(host, queue, selection));
       return found && (await statusOf(found, this.codec, this.#resultCodec));
     } catch (error) {
       const { INVALID_REQUEST, POLICY_VIOLATION, GROUP_AUTHORIZATION_FAILED } = ErrorCode;
       if (!("id" in selection)) return explain(error);
       if (admin.validateId(selection.id) !== null) return explain(error);
-      if (hasCode(error, INVALID_REQUEST, POLICY_VIOLATION)) return null;
+      if (hasCode(error, INVALID_REQUEST)) return null;
+      // A cluster without the requests about jobs has only delayed ones.
+      if (
+        hasCode(error, POLICY_VIOLATION) &&
+        error instanceof KafkaError &&
+        error.subject === "jobs"
+      )
+        return null;
       // Looking up a delayed job needs no permission on the group.
       if (
         hasCode(error, GROUP_AUTHORIZATION_FAILED) &&
@@ -294,7 +303,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   /**
    * Waits until the job has finished, and returns what its handler has returned. It also works after the job
    * has finished, for as long as the queue remembers its outcome. `timeoutMs` is 30 seconds by default.
-   * @throws JobError if the job is dead or canceled, has no result, or has not finished in time.
+   * @throws JobError if the job is dead, canceled or removed, has no result, or has not finished in time.
    * @example
    * const { url } = await reports.result({ id: `report-${order.id}`, timeoutMs: 60_000 });
    */
@@ -314,7 +323,9 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     const timer = setTimeout(abort, timeoutMs);
     signal?.addEventListener("abort", abort);
     try {
-      const job = await this.#jobs.waits.wait(id, stop.signal).catch(explain);
+      const job = await this.#jobs.waits
+        .wait(id, stop.signal, { firstMs: timeoutMs / 2 })
+        .catch(explain);
       signal?.throwIfAborted();
       return (await resultOf(id, job, this.#resultCodec, timeoutMs)) as Result; // proof: the schema's output
     } finally {

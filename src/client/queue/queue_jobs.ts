@@ -4,7 +4,7 @@ import * as admin from "../../admin/admin.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
 import { jobsPerRequestMax } from "../../contracts/log/jobs.ts";
 import { atLeader } from "../consumer/offsets.ts";
-import { isUnknownTopic, KafkaError } from "../errors.ts";
+import { isTransient, isUnknownTopic, KafkaError } from "../errors.ts";
 import type { Network } from "../network/network.ts";
 
 interface Confirmation {
@@ -15,7 +15,8 @@ interface Confirmation {
 /** How long a sender believes that its queue is tracked. */
 const trackingAgeMsMax = 30_000;
 
-function hostOf(network: Network): admin.JobHost {
+/** Each `lane` has a connection of its own. */
+function hostOf(network: Network, lane = ""): admin.JobHost {
   return {
     errorOf: (code, subject, message) => new KafkaError(code, subject, message),
     partitionCount: async (topic) => (await network.topic(topic)).partitions.length,
@@ -25,7 +26,7 @@ function hostOf(network: Network): admin.JobHost {
         (error: unknown) => (isUnknownTopic(error) ? false : Promise.reject(error)),
       ),
     // A connection responds in order, and a request about jobs can wait for seconds.
-    atLeader: (id, use, retryMs) => atLeader(network, id, use, `jobs ${id.topic}`, retryMs),
+    atLeader: (id, use, retryMs) => atLeader(network, id, use, `jobs ${lane}${id.topic}`, retryMs),
   };
 }
 
@@ -34,6 +35,7 @@ export class QueueJobs {
   readonly queue: admin.QueueId;
   readonly host: admin.JobHost;
   readonly waits: admin.JobWaits;
+  readonly lookups: admin.JobLookups;
   #tracking: admin.Tracking | null = null;
   #checkedAt = 0;
   /** While the tracking is being checked: the calls that wait for that, in order. */
@@ -45,7 +47,12 @@ export class QueueJobs {
   constructor(network: Network, queue: admin.QueueId) {
     this.queue = queue;
     this.host = hostOf(network);
-    this.waits = new admin.JobWaits(this.host, queue);
+    const waitHost = {
+      hostOf: (lane: number) => hostOf(network, `wait ${lane} ${queue.group} `),
+      isTransient: (error: unknown) => isTransient(error) && !isUnknownTopic(error),
+    };
+    this.waits = new admin.JobWaits(waitHost, queue);
+    this.lookups = new admin.JobLookups(this.host, queue);
   }
 
   /** The queue's settings may have changed. */

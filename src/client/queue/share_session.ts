@@ -106,6 +106,8 @@ type JobsByPartition = ReadonlyMap<SessionPartition, readonly Job[]>;
 const version = 2;
 /** Progress travels with a renewal, at most this often. */
 const progressIntervalMs = 250;
+/** The results and errors of one request. The smallest node accepts requests of several times this size. */
+const attachedBytesMax = 1024 * 1024;
 const fetchBytesMax = 16 * 1024 * 1024;
 /** A response should take no longer than this to arrive, or a sixth of a lock, which is renewed after a third. */
 const transferMsMax = 1000;
@@ -558,10 +560,19 @@ function isBack({ type, deliveryCount }: Job, newCount: number): boolean {
   return type === putBackType || (type === AcknowledgeType.release && newCount > deliveryCount);
 }
 
+/** Of a job with an outcome. A renewal covers all jobs, whose progress is small. */
+function attachedBytesOf({ type, attempt, failure }: Job): number {
+  const result = type === AcknowledgeType.accept ? attempt?.result : null;
+  return (result?.length ?? 0) + 3 * failure.length;
+}
+
 /** Returns the jobs for one request, ascending within each partition, and those that must wait. */
 function selectJobs(jobs: readonly Job[]): [JobsByPartition, Job[]] {
-  const selected = Map.groupBy(jobs, ({ source }) => source);
-  const rest: Job[] = [];
+  let room = attachedBytesMax;
+  const overflow = jobs.findIndex((job) => (room -= attachedBytesOf(job)) < 0);
+  const count = overflow < 0 ? jobs.length : Math.max(1, overflow);
+  const selected = Map.groupBy(jobs.slice(0, count), ({ source }) => source);
+  const rest = jobs.slice(count);
   for (const [source, all] of selected) {
     all.sort((a, b) => a.offset - b.offset);
     const doubtful = all.find(({ isDoubtful }) => isDoubtful);

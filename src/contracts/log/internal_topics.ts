@@ -1,12 +1,23 @@
 // The topics that Pyralog itself depends on (ADR 393). Our interfaces list them only on request. A node
-// deletes them only by force, and never deletes their records by retention or a trim.
+// deletes them only by force, and never deletes their records by a trim, or by retention unless they are results.
 
-import { targetOf } from "./delays.ts";
+import { delayTopicOf, targetOf } from "./delays.ts";
+import { jobsTopicOf, resultsTopicOf } from "./results.ts";
 
 /** The schema registry's log. As in Confluent Platform, Kafka clients can create, read and write it. */
 export const schemasTopic = "_schemas";
 /** In a mirror's destination, it keeps the promotions of deleted topics. See mirror/ownership.ts. */
 export const promotionsTopic = "__pyralog_promotions";
+
+/** The *companions* of a topic hold parts of it. They get its layout and ACLs, and are deleted and mirrored with it. */
+export function companionsOf(topic: string): string[] {
+  return [delayTopicOf(topic), resultsTopicOf(topic)];
+}
+
+/** The topic of which this is a companion, or null. */
+export function mainTopicOf(name: string): string | null {
+  return targetOf(name) ?? jobsTopicOf(name);
+}
 
 const losses: ReadonlyMap<string, string> = new Map([
   [
@@ -26,6 +37,8 @@ const losses: ReadonlyMap<string, string> = new Map([
 export function lossOfDeleting(name: string): string | null {
   const target = targetOf(name);
   if (target !== null) return `cancels all waiting records and schedules of topic ${target}`;
+  const queued = jobsTopicOf(name);
+  if (queued !== null) return `deletes the results of the jobs in topic ${queued}`;
   return losses.get(name) ?? null;
 }
 
@@ -45,6 +58,6 @@ export function findDeletionProblem(name: string): string | null {
  * its leader validates each record.
  */
 export function findWriteProblem(name: string): string | null {
-  if (!losses.has(name)) return null;
+  if (!losses.has(name) && jobsTopicOf(name) === null) return null;
   return `topic ${name} is internal, and a record that is written to it directly can replace or delete what Pyralog has stored there`;
 }

@@ -17,6 +17,8 @@ import { JobState, TrackedPageKind, trackedKindOf, trackedPageMark } from "./job
 export const outcomeKeptMs = 86_400_000;
 /** Each kind of outcome has a ring of pages, so that none displaces the others. */
 export const Ring = { main: 0, dead: 1, duplicate: 2, removed: 3 } as const;
+/** By `Ring`. */
+export const ringBytesMax = [8, 1, 1, 2].map((mebibytes) => mebibytes * 1024 * 1024);
 
 const ringAt = trackedPageMark.length + 1;
 const sequenceAt = ringAt + 1;
@@ -143,6 +145,32 @@ export function withoutResults(
     savedBytes += size - addressBytes;
   }
   return from === 0 ? page : concatBytes([...parts, page.subarray(from)]);
+}
+
+/** Whether the page has a result itself, and not only addresses. */
+export function hasResults(page: Uint8Array): boolean {
+  const view = viewOf(page);
+  for (let at = firstEntryAt; at < page.length; at = entryEnd(view, at))
+    if (view.getUint8(at + Field.state) >= hasResultFlag) return true;
+  return false;
+}
+
+/** Returns a copy of a page in which `shift` is added to the addresses from `from` on. */
+export function shiftAddresses(page: Uint8Array, from: number, shift: number): Uint8Array {
+  const copy = new Uint8Array(page);
+  const view = viewOf(copy);
+  for (let at = firstEntryAt; at < copy.length; at = entryEnd(view, at)) {
+    const address = hasAddress(view, at) ? addressAt(view, at) : noAddress;
+    if (address === noAddress || address < from) continue;
+    const moved = address + shift;
+    writeAddress(
+      view,
+      at,
+      moved < 0 ? noAddress : Math.min(moved, noAddress),
+      resultSizeAt(view, at),
+    );
+  }
+  return copy;
 }
 
 /**

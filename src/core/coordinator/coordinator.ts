@@ -142,7 +142,7 @@ export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
 export { Operation, Waiter } from "./group/operation.ts";
 export { planShareHeartbeat } from "./share/share_membership.ts";
 export { decodeExportedState, encodeExportedState } from "./share/records.ts";
-export { exportState, planImport, planReset, versionAt } from "./share/partitions.ts";
+export { checksumOf, exportState, planImport, planReset, versionAt } from "./share/partitions.ts";
 export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {

@@ -217,6 +217,11 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     partitions.peers.send(to, shareEnvelope(slot, { kind: "share-state", request, ...outcome }));
   }
 
+  /** The memory of the outcomes in the loaded shards. */
+  get outcomeBytes(): number {
+    return this.sumOverShards(({ shares }) => shares.outcomes.bytes);
+  }
+
   /** The groups of the loaded shards. */
   summaries() {
     return this.loadedShards.flatMap((shard) => shard.summaries());

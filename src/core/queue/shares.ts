@@ -25,10 +25,12 @@ import type { PartitionFeature } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declaration/declarations.ts";
 import { onLeaderCommand, onResume } from "./leader_commands.ts";
+import { JobLookups } from "./jobs/job_lookups.ts";
 import { JobRequests } from "./jobs/job_requests.ts";
 import { findHolder, onFindHolder } from "./store/holders.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
 import { LoadedPartitions } from "./store/loaded_partitions.ts";
+import { onResultsRequest } from "./store/result_topic.ts";
 import { OldQueues } from "./declaration/old_queues.ts";
 import { onSurvey } from "./progress.ts";
 import { ShareFetches } from "./fetch/share_fetches.ts";
@@ -74,6 +76,7 @@ export class Shares implements PartitionFeature {
   readonly declarations: Declarations;
   readonly jobs: JobRequests;
   readonly malformed: MalformedOptions;
+  readonly lookups: JobLookups;
   /** Acknowledged records since this node started, indexed by `AcknowledgeType`. */
   readonly acknowledgedCounts = Object.values(AcknowledgeType).map(() => 0);
   readonly #host: ShareHost;
@@ -93,6 +96,7 @@ export class Shares implements PartitionFeature {
       this.sessions.keepsLocks(group, holder),
     );
     this.jobs = new JobRequests(supplies, this.loaded);
+    this.lookups = new JobLookups(host, this.jobs);
     this.#turns = new SuspectTurns(host, this.loaded);
     this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.fetches = new ShareFetches(host, this.loaded, this.#turns);
@@ -262,6 +266,7 @@ export class Shares implements PartitionFeature {
     this.deadLetters.tick();
     this.#oldQueues.tick();
     this.#turns.tick();
+    this.lookups.tick();
     if (this.jobs.isWaiting) this.jobs.tick();
   }
 
@@ -271,7 +276,8 @@ export class Shares implements PartitionFeature {
 
   /** Acts on this step's changes. Call it until it returns false. */
   flush(): boolean {
-    const hasChanged = this.loaded.flush(this.#onChange);
+    const hasRepeated = this.lookups.flush();
+    const hasChanged = this.loaded.flush(this.#onChange) || hasRepeated;
     this.fetches.waiters.endRound();
     return hasChanged || this.fetches.flush();
   }
@@ -283,6 +289,7 @@ export class Shares implements PartitionFeature {
       loaded.advance();
     } else if (this.#limited.size > 0) this.#limited.delete(loaded);
     if (this.jobs.isWaiting) this.jobs.onChange(loaded);
+    this.lookups.onChange(loaded);
     this.deadLetters.onChange(loaded);
     this.#turns.onChange(loaded);
     this.fetches.onChange(loaded);
@@ -324,6 +331,11 @@ export class Shares implements PartitionFeature {
         return this.#turns.onResponse(slot, message);
       case "dead-letters":
         return this.deadLetters.onRequest(from, slot, message);
+      case "results-append":
+      case "results-read":
+        // It may be served in a later step, and its bytes are views of the frame.
+        if (!isCopy) return this.#receive(from, slot, new Uint8Array(body), true);
+        return onResultsRequest(this.#host, from, slot, message);
       default:
         return this.#host.partitions.peers.requests.receive(from, message);
     }

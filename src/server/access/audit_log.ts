@@ -18,7 +18,7 @@ import {
   scaleToLimit,
   trackedKeysMaxOf,
 } from "../../limits/memory_plan.ts";
-import { targetOf } from "../../contracts/log/delays.ts";
+import { mainTopicOf } from "../../contracts/log/internal_topics.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import {
   type AuditEvent,
@@ -113,7 +113,7 @@ export class AuditLog {
     this.#accessPeriod = period;
     // As for the ACLs, a delay topic is a part of its target.
     const name = String(fields["topic"]);
-    const topic = targetOf(name) ?? name;
+    const topic = mainTopicOf(name) ?? name;
     const key = keyIdOf(JSON.stringify([event, caller.principal, topic]));
     if (this.#accesses.has(key)) return;
     this.#accesses.add(key);

@@ -64,6 +64,8 @@ interface Kind {
 const hourMs = 3_600_000;
 /** The main node's default retention. The jobs are older, so only their holds keep them. */
 export const retentionMs = hourMs;
+/** It is large enough to go to the results topic at once. */
+const result = "r".repeat(2000);
 const dueAt = Date.UTC(2100, 0);
 
 async function post({ server }: Node, path: string, body: object) {
@@ -223,7 +225,11 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
         const [a, b, c, d, e] = (await receive(node, topic)).map(({ receipt }) => receipt);
         await post(node, `/groups/${topic}/release`, { receipts: [a], delayMs: hourMs });
         const isTracked = topic === site.queues[2];
-        await post(node, `/groups/${topic}/accept`, { receipts: isTracked ? [b] : [b, e] });
+        await post(
+          node,
+          `/groups/${topic}/accept`,
+          isTracked ? { receipts: [b], result } : { receipts: [b, e] },
+        );
         if (isTracked) {
           await post(node, `/groups/${topic}/release`, { receipts: [e], delayMs: 0 });
           const cancel = { ids: [Buffer.from("e")], key: null, action: JobAction.cancel };
@@ -264,9 +270,17 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
       // A group that was deleted is not tracked.
       if (response.errorCode === ErrorCode.INVALID_REQUEST) return [];
       if (response.errorCode !== ErrorCode.NONE) throw new Error(errorNameOf(response.errorCode));
-      return response.jobs.map(({ state }) => state).filter((state) => state !== JobState.unknown);
+      return response.jobs
+        .filter(({ state }) => state !== JobState.unknown)
+        .map(({ state, result: bytes }) => [
+          state,
+          bytes && JSON.parse(Buffer.from(bytes).toString()),
+        ]);
     },
-    expected: [JobState.done, JobState.canceled],
+    expected: [
+      [JobState.done, result],
+      [JobState.canceled, null],
+    ],
     gone: [[]],
   },
 

@@ -2,7 +2,7 @@
 
 import { expect } from "bun:test";
 import { Client } from "../../../src/client/client.ts";
-import { delayTopicOf } from "../../../src/contracts/log/delays.ts";
+import { companionsOf } from "../../../src/contracts/log/internal_topics.ts";
 import { keyErasureConfig } from "../../../src/contracts/operations/keys.ts";
 import { cli, RunningCli } from "../../harness/process/cli.ts";
 import { TestBucket } from "../../harness/servers/object_stores.ts";
@@ -129,7 +129,7 @@ async function mirror(nodes: Nodes, site: Site, isCopied?: (other: Node) => Prom
   const [main, other] = await Promise.all([nodes.main, nodes.other]);
   const from = ["--from", main.server.address, ...selectionOf(site)];
   const process = new RunningCli(["mirror", ...from, ...flagsOf(other)]);
-  const wanted = [...site.topics, ...site.deadLetterTopics, ...site.queues.map(delayTopicOf)];
+  const wanted = [...site.topics, ...site.deadLetterTopics, ...site.queues.flatMap(companionsOf)];
   const names = (await main.client.admin.cluster(wanted)).topics.map(({ name }) => name);
   const endsIn = async ({ client }: Node) => {
     const ends = await client.admin.offsets(

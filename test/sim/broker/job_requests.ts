@@ -104,6 +104,13 @@ export function settle(worker: Worker, offset: number, type: number, fields: obj
   return response.responses[0]?.partitions[0]?.errorCode ?? response.errorCode;
 }
 
+/** Until it is restored, the cluster behaves as before its finalization. */
+export function lowerLevel(cluster: ScriptedCluster): () => void {
+  const { image } = cluster.node(1).node.broker;
+  Object.defineProperty(image, "featureLevel", { value: 10, configurable: true });
+  return () => void Reflect.deleteProperty(image, "featureLevel");
+}
+
 /** Replaces `Reads.readOne`. */
 export function corruptRead(part: ReadPart): Steps<ReadOutcome> {
   return waitFor((done) => done({ status: "corrupt", records: noBytes, nextOffset: part.offset }));

@@ -13,6 +13,7 @@ import {
   describeJobs,
   listJobs,
   lookUp,
+  lowerLevel,
   send,
   settle,
   startTracked,
@@ -64,13 +65,6 @@ function trim(cluster: ScriptedCluster, offset: number): void {
   const topics = [{ name: "t", partitions: [{ offset }] }];
   const response = ask(leaderOf(cluster, "t"), "DeleteRecords", { topics, timeoutMs: 1000 });
   expect(response.topics[0]?.partitions[0]?.errorCode).toBe(NONE);
-}
-
-/** Until it is restored, the cluster behaves as before its finalization. */
-function lowerLevel(cluster: ScriptedCluster): () => void {
-  const { image } = cluster.node(1).node.broker;
-  Object.defineProperty(image, "featureLevel", { value: 10, configurable: true });
-  return () => void Reflect.deleteProperty(image, "featureLevel");
 }
 
 function passTwoDays(cluster: ScriptedCluster): void {

@@ -282,7 +282,7 @@ test("tracked queue: progress is shown while a job runs, and its result is store
   expect([textOf(job?.id), textOf(job?.key), job?.progress]).toEqual(["a", "k", null]);
 });
 
-test("tracked queue: results displace older ones but no dead job, and a later outcome supersedes that", () => {
+test("tracked queue: results displace no outcome, and a later outcome supersedes a dead one", () => {
   const cluster = startTracked();
   send(cluster, { id: "dead" }, { id: "redriven" });
   const worker = new Worker(cluster, "1");
@@ -293,7 +293,7 @@ test("tracked queue: results displace older ones but no dead job, and a later ou
   expect(settle(worker, 3, accept, batch)).toBe(NONE);
   reload(cluster);
   expect(statesOf(lookUp(cluster, "dead", "redriven", "0", "599"))).toBe(
-    "0:dead -1:unknown -1:unknown 602:done",
+    "0:dead 2:done 3:done 602:done",
   );
   expect(lookUp(cluster, ...Array.from({ length: 100 }, () => "599")).length).toBeWithin(60, 70);
 });
@@ -668,7 +668,7 @@ test("tracked queue: health reports a pause while jobs are waiting", () => {
   expect(codes()).toEqual([]);
 });
 
-test("tracked queue: a coordinator without memory forgets the outcomes, and still stores an accept", () => {
+test("tracked queue: a coordinator without memory still stores an accept and its outcome", () => {
   const cluster = startTracked({}, 3);
   send(cluster, { id: "a" }, { id: "b" });
   const worker = new Worker(cluster, "1");
@@ -679,10 +679,7 @@ test("tracked queue: a coordinator without memory forgets the outcomes, and stil
   expect(settle(worker, 1, accept, { result: new Uint8Array(10_000) })).toBe(NONE);
   state.capacity = capacity;
   reload(cluster);
-  expect([statesOf(lookUp(cluster, "a", "b")), drain(cluster)]).toEqual([
-    "-1:unknown -1:unknown",
-    [],
-  ]);
+  expect([statesOf(lookUp(cluster, "a", "b")), drain(cluster)]).toEqual(["0:done 1:done", []]);
 });
 
 test("tracked queue: a request fails if its state is dropped while it waits, and so does a declaration without a leader", () => {

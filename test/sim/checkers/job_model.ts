@@ -9,7 +9,7 @@
 //   J5  After a send with "rerun", a job of the ID starts (rule 6).
 //   J6  A job is not canceled while it has a live lock, and no duplicate ever starts (rule 7).
 //   J7  The live locks of the queue and of each key, and the starts of each period, stay within their limits.
-//   J8  A job is reported as done only after an accept, and with the result of that job.
+//   J8  A job is reported as done only after an accept, and every time with the result of that job.
 //   J9  A redriven job is not dropped as a duplicate, and replaces no job (rule 9).
 //   J10 A job that a reset has brought back is no reason to drop a new one (rule 8).
 //   J11 A job of an aborted transaction never starts, and is no cause under J3.
@@ -24,7 +24,7 @@ import { textOf } from "../../../src/wire/delayed_records.ts";
 import type { StoredRecord } from "../../../src/wire/records.ts";
 import type { Scenario } from "../scenario.ts";
 import { fail } from "../violation.ts";
-import { type Delivery, failureOf, type QueueModel } from "./queue_model.ts";
+import { type Delivery, type QueueModel, resultOf } from "./queue_model.ts";
 
 /** 0 is no limit. */
 export interface JobLimits {
@@ -165,6 +165,10 @@ export class JobModel {
     const known = this.#reports.get(offset);
     const isSame = known === undefined || known.state === state || known.at >= sentAt;
     job.check(isSame, "J2", () => `had state ${known?.state}, and now has ${state}`);
+    // Each report counts, because a result moves to the results topic after its first one.
+    const isLost = result === null && this.#scenario.mayHaveLostData;
+    if (state === JobState.done && !isLost)
+      job.check(textOf(result) === resultOf(job), "J8", () => "is done without its result");
     if (!(state & finishedStates) || known !== undefined) return;
     this.#reports.set(offset, { state, at: this.#scenario.cluster.clock.now });
     this.#scenario.count(`jobState${state}`);
@@ -175,8 +179,7 @@ export class JobModel {
       job.check(!isRunning, "J6", () => "was canceled while it was running");
     }
     if (state !== JobState.done) return;
-    const isRight = job.hasOutcome(AcknowledgeType.accept) && textOf(result) === failureOf(job);
-    job.check(isRight, "J8", () => "is done without its accept or its result");
+    job.check(job.hasOutcome(AcknowledgeType.accept), "J8", () => "is done without its accept");
   }
 
   /** The postponement was confirmed while its lock was live. The job is not due before `dueAt`. */

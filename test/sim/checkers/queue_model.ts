@@ -356,6 +356,11 @@ export class QueueModel {
   }
 }
 
+export function resultOf(job: Job): string {
+  // Of the three sizes, the results topic gets the largest before its save, and the others later.
+  return failureOf(job).padEnd([0, 900, 3000][job.offset % 3] ?? 0, ".");
+}
+
 /** The error that a worker reports for the job. */
 export function failureOf({ partition, offset }: Job): string {
   return `error at ${partition.index}/${offset}`;

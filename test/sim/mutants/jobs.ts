@@ -97,6 +97,13 @@ export const jobBugs: readonly PlantedBug[] = [
     overrides: calm,
   },
   {
+    name: "jobs-share-result-address",
+    description: "the results of one request all get the address of the first",
+    edits: [["src/core/queue/store/result_writer.ts", "result, base + i)", "result, base)"]],
+    violation: /J8/,
+    overrides: calm,
+  },
+  {
     name: "jobs-redrive-keeps-if-exists",
     description: "a redriven job is dropped, or replaces a newer one (rule 9)",
     edits: [["src/wire/job_options.ts", "!dropped.includes(key)", "true"]],

@@ -1,9 +1,10 @@
 // Streams the state, progress and result of one job as server-sent events. Each event has the whole state,
 // so a client that reconnects needs no position.
 
-import { lookUpJob, type QueueId } from "../../../admin/admin.ts";
+import { lookUpJob, type QueueId, type StoredJob } from "../../../admin/admin.ts";
 import { eventPingMs } from "../../../limits/limits.ts";
 import { isFinished } from "../../../text/job_summary.ts";
+import { waitForJob } from "../../gateway/job_waits.ts";
 import { jobHostOf } from "../../gateway/jobs.ts";
 import { shuttingDown } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
@@ -12,10 +13,14 @@ import { renderProgress } from "../job_schemas.ts";
 import { respondStream, type Source } from "../responses.ts";
 import { endOf, eventHeaders, pingEvent } from "./events.ts";
 
-/** A worker sends progress at this interval. A job that is not running is looked up less often. */
-const pollMsRunning = 250;
-const pollMs = 500;
+/** A worker sends progress at this interval. The other changes before a job's end are noticed less often. */
+const runningIntervalMs = 250;
+const intervalMs = 500;
 const encoder = new TextEncoder();
+
+function fieldsOf(job: StoredJob | null): string {
+  return job === null ? "" : renderProgress(job);
+}
 
 export function streamJob(session: Session, { signal }: Request, queue: QueueId, id: string) {
   const source = new JobStream(session, queue, id);
@@ -34,6 +39,7 @@ class JobStream implements Source {
   #state: "open" | "ending" | "closed" = "open";
   /** Null before the first event. */
   #last: string | null = null;
+  #wait: AbortController | null = null;
 
   constructor(session: Session, queue: QueueId, id: string) {
     this.#session = session;
@@ -44,10 +50,12 @@ class JobStream implements Source {
 
   end(): void {
     if (this.#state === "open") this.#state = "ending";
+    this.#wait?.abort();
   }
 
   close(): void {
     this.#state = "closed";
+    this.#wait?.abort();
     this.#closeStream();
   }
 
@@ -68,19 +76,47 @@ class JobStream implements Source {
   /** An ID that has no job gets only pings, because its link may have been made before its job. */
   async #nextEvent(): Promise<Uint8Array> {
     const session = this.#session;
-    for (const pingAt = performance.now() + eventPingMs; performance.now() < pingAt;) {
-      if (this.#last !== null)
-        await Bun.sleep(this.#last.startsWith('"state":"running"') ? pollMsRunning : pollMs);
-      if (this.#state !== "open") throw shuttingDown();
-      const job = await lookUpJob(jobHostOf(session), this.#queue, { id: this.#id }, false);
-      session.checkAccess();
-      const fields = job === null ? "" : renderProgress(job);
-      if (fields === this.#last) continue;
-      this.#last = fields;
-      if (job === null) break;
-      if (isFinished(job.state)) this.close();
-      return encoder.encode(`data: {${fields}}\n\n`);
+    const last = this.#last;
+    this.#checkOpen();
+    const job = await (last === null
+      ? lookUpJob(jobHostOf(session), this.#queue, { id: this.#id }, false)
+      : this.#nextChange(last));
+    this.#checkOpen();
+    session.checkAccess();
+    if (job === undefined) return pingEvent;
+    this.#last = fieldsOf(job);
+    if (job === null || this.#last === last) return pingEvent;
+    if (isFinished(job.state)) this.close();
+    return encoder.encode(`data: {${this.#last}}\n\n`);
+  }
+
+  #checkOpen(): void {
+    if (this.#state !== "open") throw shuttingDown();
+  }
+
+  /** It also ends when a ping is due. */
+  async #nextChange(last: string): Promise<StoredJob | null | undefined> {
+    const session = this.#session;
+    const wait = (this.#wait = new AbortController());
+    const timer = setTimeout(() => wait.abort(), eventPingMs);
+    const watch = {
+      intervalMs: last.startsWith('"state":"running"') ? runningIntervalMs : intervalMs,
+      hasChanged: (job: StoredJob | null) => fieldsOf(job) !== last || !hasAccess(session),
+    };
+    try {
+      return await waitForJob(session, this.#queue, this.#id, wait.signal, { watch });
+    } finally {
+      clearTimeout(timer);
     }
-    return pingEvent;
+  }
+}
+
+/** The request that looks the job up may be another session's. */
+function hasAccess(session: Session): boolean {
+  try {
+    session.checkAccess();
+    return true;
+  } catch {
+    return false;
   }
 }

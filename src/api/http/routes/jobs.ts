@@ -5,7 +5,6 @@ import {
   alterJobs,
   type JobActionName,
   type JobPage,
-  JobWaits,
   listJobs,
   lookUpJob,
   type QueueId,
@@ -23,6 +22,7 @@ import { jobStates } from "../../../text/job_summary.ts";
 import { readTextBody } from "../../gateway/body_reader.ts";
 import { conditionsOf, keyHeader } from "../../gateway/conditions.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
+import { waitForJob } from "../../gateway/job_waits.ts";
 import { jobHostOf, queueOf, sendJob } from "../../gateway/jobs.ts";
 import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
@@ -173,7 +173,7 @@ async function wait(session: Session, request: Request, queue: QueueId, id: stri
   const timer = setTimeout(end, ms);
   try {
     const signal = AbortSignal.any([stop.signal, request.signal]);
-    await new JobWaits(jobHostOf(session), queue).wait(id, signal);
+    await waitForJob(session, queue, id, signal);
   } finally {
     clearTimeout(timer);
     session.gateway.removeStream(stream);

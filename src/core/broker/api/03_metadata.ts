@@ -9,6 +9,7 @@
 // INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (topic id before v12), UNKNOWN_TOPIC_ID, and those of
 // CreateTopics.
 
+import { jobsTopicOf } from "../../../contracts/log/results.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { partitionCost } from "../../../limits/work_queue.ts";
 import type { MetadataRequest, MetadataResponse } from "../../../../proto/kafka/03_metadata.ts";
@@ -44,7 +45,7 @@ type MetadataCall = Call<MetadataRequest, MetadataResponse>;
 const allIsNullSince = 1;
 const listenerNotFoundSince = 6;
 const topicsByIdSince = 12;
-/** The client IDs of the tools that copy or show delay topics. */
+/** The client IDs of the tools that copy or show delay topics and results topics. */
 const delayTopicClients: readonly (string | null)[] = [mirrorClientId, cliClientId];
 
 function handle(broker: Broker, call: MetadataCall): void {
@@ -101,8 +102,8 @@ function topicsToCreate(broker: Broker, call: MetadataCall): string[] {
       continue;
     // A delay topic is a part of its target.
     if (!isEnabled && targetOf(name) === null) continue;
-    // The registry could not use a topic with the default configs.
-    if (name === schemasTopic) continue;
+    // The registry could not use a topic with the default configs, and a queue creates its results topic.
+    if (name === schemasTopic || jobsTopicOf(name) !== null) continue;
     if (validateTopicName(name) === null && !isInternalTopic(name)) names.add(name);
   }
   return [...names].filter((name) => broker.access.isVisible(call, "Topic", name));
@@ -185,10 +186,7 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
   if (isForAllTopics(call)) {
     const listsDelays = delayTopicClients.includes(call.clientId);
     for (const topic of image.topics())
-      if (
-        (listsDelays || topic.delayTarget === null) &&
-        broker.access.isVisible(call, "Topic", topic.name)
-      )
+      if ((listsDelays || !topic.isCompanion) && broker.access.isVisible(call, "Topic", topic.name))
         topics.push(describe(broker, call, topic, statuses));
   } else {
     for (const requested of distinctTopics(broker, request.topics ?? []))

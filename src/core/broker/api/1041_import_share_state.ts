@@ -14,12 +14,14 @@ import type {
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { isOutcomesPage, shiftAddresses } from "../../../contracts/log/outcome_pages.ts";
 import type { DeliveryState } from "../../../contracts/log/share.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { coordinatorBatchBytes, shareStateBytesMax } from "../../../limits/limits.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import {
   decodeExportedState,
+  exportState,
   type Operation,
   planImport,
   type Shard,
@@ -90,6 +92,7 @@ function importPartition(
     ranges,
     baseOffset,
   } = given;
+  const { keptPages, resultsFrom, resultsShift } = given;
   const topic = image.topicByName(name);
   const slot = topic?.slotOf(partition);
   if (topic === undefined || slot === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
@@ -101,7 +104,15 @@ function importPartition(
   const source = image.configs.of(ConfigResource.topic, name).get(mirrorSourceConfig);
   if ((origin !== null && origin !== source) || versionAt(shares, key) !== expectedVersion)
     return ErrorCode.FENCED_STATE_EPOCH;
-  const { state, isWhole } = moveState(exported, map, partitions.clock.time);
+  // With the same version, the state still has these pages, except for outcomes that it has had to drop.
+  const kept = new Set(keptPages);
+  const own = kept.size === 0 ? [] : (exportState(shares, key)?.pages ?? []);
+  const pages = [...exported.pages, ...own.filter(({ id }) => kept.has(id))].map((page) =>
+    resultsShift !== 0 && isOutcomesPage(page.bytes)
+      ? { id: page.id, bytes: shiftAddresses(page.bytes, resultsFrom, resultsShift) }
+      : page,
+  );
+  const { state, isWhole } = moveState({ ...exported, pages }, map, partitions.clock.time);
   const stored = shares.byId.get(group)?.partitions.get(topic.id)?.get(partition);
   // A mirror that is still running copies the state again after its promotion has done so.
   const isExact = isWhole && (given.isFinal || (origin !== null && hasSameProgress(stored, state)));

@@ -1,10 +1,10 @@
-// DescribeJobs (1070), v0, a Pyralog extension: looks up or lists the jobs of a queue's partition. The
+// DescribeJobs (1070), v0 and v1, a Pyralog extension: looks up or lists the jobs of a queue's partition. The
 // partition's leader serves it, and core/queue/jobs has the steps.
 //
 // Errors: INVALID_GROUP_ID, GROUP_ID_NOT_FOUND (a group of another type), UNKNOWN_TOPIC_OR_PARTITION,
 // NOT_LEADER_OR_FOLLOWER, INVALID_REQUEST (IDs without tracking, or too many jobs), INVALID_CONFIG (tracking
 // with several partitions), POLICY_VIOLATION (a mirror),
-// REQUEST_TIMED_OUT (the scan is behind), KAFKA_STORAGE_ERROR, CORRUPT_MESSAGE.
+// REQUEST_TIMED_OUT (the scan is behind, or the results topic is unavailable), KAFKA_STORAGE_ERROR, CORRUPT_MESSAGE.
 
 import type {
   DescribeJobsRequest as Request,
@@ -27,9 +27,9 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   };
   const code = checkGroupId(groupId);
   if (code !== ErrorCode.NONE) return reply(groupErrorOf(groupId, code));
-  broker.shares.jobs.serve(
+  broker.shares.lookups.serve(
     call,
-    { ...request, needsTracking: ids.length > 0 },
+    request,
     (queue) => describe(queue, request),
     (result) => reply(result ?? { jobs: [...ids.map(() => -1), ...offsets].map(unknownJob) }),
   );

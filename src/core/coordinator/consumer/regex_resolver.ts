@@ -2,7 +2,7 @@
 // a large cluster nor an expensive pattern holds up the data thread.
 
 import { assert } from "../../../base/assert.ts";
-import { targetOf } from "../../../contracts/log/delays.ts";
+import { mainTopicOf } from "../../../contracts/log/internal_topics.ts";
 import { FairQueue } from "../../../limits/fair_queue.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { filterByRegex } from "../../../text/regex.ts";
@@ -107,8 +107,8 @@ export class RegexResolver {
     const matches = yield* filterByRegex(regex, names);
     // A version with other limits may have accepted the regex.
     if (typeof matches === "string") return [];
-    // The group would read the records of a delay topic before they are due.
-    return names.filter((name) => matches.has(name) && targetOf(name) === null);
+    // The group would read the records of a delay topic before they are due, and results as if they were jobs.
+    return names.filter((name) => matches.has(name) && mainTopicOf(name) === null);
   }
 }
 

@@ -174,6 +174,10 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     }
   }
 
+  protected sumOverShards(valueOf: (shard: S) => number): number {
+    return this.#logs.reduce((sum, { shard }) => (shard === null ? sum : sum + valueOf(shard)), 0);
+  }
+
   get loadedShards(): S[] {
     return this.#logs.flatMap(({ shard }) => shard ?? []);
   }

@@ -15,8 +15,8 @@ import type { ExportedShareState } from "../../../../proto/records/exported_shar
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { hasBytesAt, noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { TrackedPageKind, trackedKindOf } from "../../../contracts/log/jobs.ts";
 import { anyStateId } from "../../../contracts/log/share.ts";
+import { digestOfKey } from "../../../wire/record_keys.ts";
 import type { Operation } from "../group/operation.ts";
 import type { PartitionKey, StoredPartition } from "./records.ts";
 import { pageBytes, partitionBytes } from "./share_group.ts";
@@ -68,21 +68,7 @@ export function planSave(
   if ((save.state === null && !save.isLast) || save.request === stored.request)
     return ErrorCode.NONE;
   const value = { ...stored, ...save.state, request: save.request, bootId: save.bootId };
-  const code = store(groups, operation, key, value, save.pages);
-  if (code !== ErrorCode.POLICY_VIOLATION || value.tracked === null) return code;
-  // Without memory, the queue forgets its outcomes, because it could otherwise finish no job.
-  const isOutcomes = (bytes: Uint8Array) => trackedKindOf(bytes) === TrackedPageKind.outcomes;
-  const pages = new Map<number, Uint8Array>();
-  for (const [id, bytes] of pagesAt(groups, key) ?? [])
-    if (isOutcomes(bytes)) pages.set(id, noBytes);
-  for (const { id, bytes } of save.pages) pages.set(id, isOutcomes(bytes) ? noBytes : bytes);
-  return store(
-    groups,
-    operation,
-    key,
-    value,
-    Array.from(pages, ([id, bytes]) => ({ id, bytes })),
-  );
+  return store(groups, operation, key, value, save.pages);
 }
 
 /**
@@ -122,6 +108,13 @@ export function versionAt(groups: ShareGroups, key: PartitionKey): string {
     stored.request,
     groups.byId.get(key.group)?.usedAt,
   ].join();
+}
+
+/** Stored pages never change, so each is hashed once. */
+const checksums = new WeakMap<Uint8Array, number>();
+
+export function checksumOf(page: Uint8Array): number {
+  return checksums.getOrInsertComputed(page, () => digestOfKey(page));
 }
 
 /** Leaves out the locks of a last save, whose holders stay in this cluster. */

@@ -1,6 +1,7 @@
 // One share group: its members, and the stored delivery state of its partitions.
 
 import type { PartitionIndex, TopicId } from "../../../base/ids.ts";
+import { isOutcomesPage } from "../../../contracts/log/outcome_pages.ts";
 import { sizeOf } from "../consumer/records.ts";
 import { groupBytes } from "../group/memory.ts";
 import type { ShareMember, ShareRecord, StoredPartition } from "./records.ts";
@@ -107,8 +108,10 @@ export function partitionBytes(
   return 384 + 48 * runs.length + 8 * packedRuns.length + 128 * locks.length + keysBytes;
 }
 
+/** `StoredOutcomes` counts the pages of outcomes. */
 export function pageBytes(page: Uint8Array | undefined): number {
-  return page === undefined || page.byteLength === 0 ? 0 : 160 + page.byteLength;
+  const isFree = page === undefined || page.byteLength === 0 || isOutcomesPage(page);
+  return isFree ? 0 : 160 + page.byteLength;
 }
 
 /** Sets or deletes an entry, and returns the change in memory. */

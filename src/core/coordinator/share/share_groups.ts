@@ -2,6 +2,7 @@
 //
 //   share_membership.ts  heartbeats and session timeouts
 //   target.ts       the assignment
+//   stored_outcomes.ts  the memory of the outcomes of tracked queues
 //   partitions.ts   the delivery state that partition leaders load and save, and its administration
 //
 // An operation applies each record as it emits it, so it must validate its request before it writes.
@@ -24,11 +25,16 @@ import {
   withOwnKeys,
 } from "./records.ts";
 import { type SessionTimer, ShareGroup } from "./share_group.ts";
+import { StoredOutcomes } from "./stored_outcomes.ts";
 
 export class ShareGroups {
   readonly state: ShardState;
   readonly byId = new Map<string, ShareGroup>();
   readonly timers = new Deadlines<SessionTimer>();
+  readonly outcomes = new StoredOutcomes({
+    write: (operation, record) => this.write(operation, record),
+    execute: (plan) => this.state.settings.execute(plan, null),
+  });
   /** The partitions whose stored state has unwritten dead letters, least recently taken first. */
   readonly #archiving = new Map<StoredPartition, PartitionKey>();
 
@@ -51,6 +57,10 @@ export class ShareGroups {
         this.#archiving.set(value, { group: group.id, topicId, partition });
     }
     group.apply(record);
+    if (record.kind === "share-backoffs") {
+      const bytes = group.backoffs.get(record.topicId)?.get(record.partition)?.get(record.page);
+      this.outcomes.onPage(record, record.page, bytes);
+    }
     const isDeleted = record.kind === "share-group" && record.value === null;
     if (isDeleted) group.assignorRun?.cancel();
     if (isDeleted) this.byId.delete(group.id);
@@ -197,13 +207,13 @@ export class ShareGroups {
     return true;
   }
 
-  /** Deletes the delivery state of the topics that no longer exist. Returns false if some remains. */
+  /** Deletes the state of topics that no longer exist, and expired outcomes. Returns false if some remains. */
   sweep(operation: Operation): boolean {
     for (const { id, topicIds } of this.byId.values())
       for (const topicId of topicIds) {
         if (this.state.settings.cluster.topicById(topicId) !== undefined) continue;
         if (!this.deleteTopic(operation, id, topicId, groupRecordsPerStep)) return false;
       }
-    return true;
+    return this.outcomes.sweep(operation);
   }
 }

@@ -199,3 +199,25 @@ test("authorizer: a link's holder may only read, and only where its maker may", 
   expect(isAllowed("Read", "payments")).toBe(false);
   expect(isAllowed("Read", "orders", "192.0.2.1")).toBe(false);
 });
+
+test("authorizer: reading a results topic needs Read on its main topic and on all of its groups", () => {
+  const name = "__pyralog_results.orders";
+  const onGroup = (resourceName: string): Acl => ({
+    ...allow,
+    resourceType: "Group",
+    resourceName,
+  });
+  const canReadWith = (...acls: Acl[]): boolean => {
+    const authorizer = new Authorizer(settings, undefined, () => "billing,a%2Cb");
+    authorizer.apply(acls, []);
+    return canRead(authorizer, undefined, name);
+  };
+  const groups = [onGroup("billing"), onGroup("a,b")];
+  expect([
+    canReadWith(allow, ...groups),
+    canReadWith(allow, onGroup("billing")),
+    canReadWith({ ...allow, resourceName: "*" }),
+    canReadWith({ ...allow, resourceName: name }, ...groups),
+    canReadWith(allow, deny, ...groups),
+  ]).toEqual([true, false, false, false, false]);
+});

@@ -9,7 +9,8 @@ import type { Settings } from "../../../contracts/host/settings.ts";
 import { listOf } from "../configs/config_spec.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 import { AclSet } from "./acl_set.ts";
-import { targetOf } from "../../../contracts/log/delays.ts";
+import { mainTopicOf } from "../../../contracts/log/internal_topics.ts";
+import { resultGroupOf } from "../../../contracts/log/results.ts";
 
 const everyone = "User:*";
 const noAcls: ReadonlySet<Acl> = new Set();
@@ -48,9 +49,13 @@ export class Authorizer {
   /** The ACLs of a snapshot that is loading. Half of them could hold an Allow without its Deny. */
   #loading: AclSet | null = null;
   readonly #memoryLimit: number;
+  readonly #groupsOf: (topic: string) => string;
   readonly #sourcesOf: (topic: string) => string;
 
-  /** `sourcesOf` returns the list of the topics whose dead letters a topic may hold. */
+  /**
+   * `sourcesOf` returns the list of the topics whose dead letters a topic may hold, and `groupsOf` that of
+   * the groups whose results it may hold.
+   */
   constructor(
     {
       authorization,
@@ -58,7 +63,9 @@ export class Authorizer {
       memory,
     }: Pick<Settings, "authorization" | "isAuthenticationEnabled" | "memory">,
     sourcesOf: (topic: string) => string = () => "",
+    groupsOf: (topic: string) => string = () => "",
   ) {
+    this.#groupsOf = groupsOf;
     this.#sourcesOf = sourcesOf;
     this.#memoryLimit = memory?.limit ?? Infinity;
     this.acls = new AclSet(this.#memoryLimit);
@@ -94,9 +101,14 @@ export class Authorizer {
   ): boolean {
     if (!this.isEnabled || this.#superUsers.has(caller.principal)) return true;
     // A write to a delay topic becomes a write to its target, so only the target's ACLs count.
-    const target = type === "Topic" ? targetOf(name) : null;
-    if (target !== null && targetOf(target) === null)
-      return this.isAllowed(caller, operation, type, target);
+    const main = type === "Topic" ? mainTopicOf(name) : null;
+    if (main !== null && mainTopicOf(main) === null) {
+      // Results are for those who may look their jobs up.
+      const groups = operation === "Read" || operation === "Write" ? this.#groupsOf(name) : "";
+      const mayRead = (group: string) =>
+        this.isAllowed(caller, "Read", "Group", resultGroupOf(group));
+      return this.isAllowed(caller, operation, type, main) && listOf(groups).every(mayRead);
+    }
     const maker = makerOf(caller.principal);
     if (maker !== null) {
       // A link to a job reads it through its group.

@@ -7,6 +7,7 @@
 // static config from node.toml, built-in default. The defaults that delete records are the same on all
 // nodes (deleting_defaults.ts).
 
+import { resultGroupsConfig } from "../../../contracts/log/results.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { FileDefaults } from "../../../contracts/host/commands.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
@@ -101,6 +102,8 @@ export interface TopicConfigs {
   readonly copysetStrategy: CopysetStrategy;
   /** A list of topics. Not parsed, like `holds`. */
   readonly deadLetterSources: string;
+  /** A list of groups, likewise. */
+  readonly resultGroups: string;
   readonly delayBytesMax: number;
   /** From the broker config. */
   readonly areAllDelaysPaused: boolean;
@@ -207,6 +210,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     (draft, text) => (draft.durability = text.trim() === "os" ? "os" : "fsync"),
   ],
   [QueueConfig.deadLetterSources, (draft, text) => (draft.deadLetterSources = text)],
+  [resultGroupsConfig, (draft, text) => (draft.resultGroups = text)],
   [delayBytesMaxConfig, (draft, text) => (draft.delayBytesMax = numberOf(text))],
   [
     delayPausedConfig,
@@ -281,6 +285,7 @@ const blank: TopicConfigs = {
   deleteRetentionMs: 0,
   durability: "fsync",
   deadLetterSources: "",
+  resultGroups: "",
   holds: "",
   delayBytesMax: 0,
   areAllDelaysPaused: false,

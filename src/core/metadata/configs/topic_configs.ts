@@ -2,6 +2,7 @@
 // contracts/operations/ineffective_configs.ts) are still stored and described, because tools read all configs of a
 // topic and write them back.
 
+import { resultGroupsConfig } from "../../../contracts/log/results.ts";
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
 import {
@@ -408,6 +409,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "The queues, by group, whose unfinished jobs the cluster's default retention does not delete. Declaring a queue adds it, and deleting its group removes it.",
   ),
   setting(
+    resultGroupsConfig,
+    "list",
+    "",
+    any,
+    [],
+    "The groups whose results this results topic may hold. Reading the topic needs Read on each of them. The node adds them, and none can be removed.",
+  ),
+  setting(
     "pyralog.write.quorum.floor",
     "string",
     "majority",
@@ -550,6 +559,7 @@ export const featureConfigs: ReadonlySet<string> = new Set([
 ]);
 
 export const release11Configs = [
+  resultGroupsConfig,
   offsetGapsConfig,
   allDelaysPausedConfig,
   keyErasureConfig,

@@ -693,7 +693,7 @@ export class ClusterImage extends MetadataView {
   /** Without `changes`, any of the topic's configs or their defaults may have changed. */
   #reconfigure(topic: Topic, onChange: OnChange, changes?: readonly { name: string }[]): void {
     const { durability } = topic;
-    const { deadLetterSources } = topic.configs;
+    const { deadLetterSources, resultGroups } = topic.configs;
     this.visitCount += topic.slots.length;
     const overrides = this.configs.of(ConfigResource.topic, topic.name);
     topic.configs =
@@ -701,6 +701,7 @@ export class ClusterImage extends MetadataView {
         ? this.configs.topicConfigs(overrides)
         : this.configs.changedTopicConfigs(topic.configs, overrides, changes);
     if (topic.configs.deadLetterSources !== deadLetterSources) this.authorizer.version += 1;
+    if (topic.configs.resultGroups !== resultGroups) this.authorizer.version += 1;
     topic.wasAlwaysKeyed &&= topic.isKeyed && !topic.isMirrored;
     onChange({ kind: "configs-changed", topic, slots: topic.slots });
     if (topic.durability === durability) return;

@@ -184,6 +184,7 @@ export abstract class MetadataView {
     this.authorizer = new Authorizer(
       settings,
       (topic) => this.topicsByName.get(topic)?.configs.deadLetterSources ?? "",
+      (topic) => this.topicsByName.get(topic)?.configs.resultGroups ?? "",
     );
   }
 

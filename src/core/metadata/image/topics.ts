@@ -13,6 +13,7 @@ import { type Backup, backupOf } from "./topic_names.ts";
 import { targetOf } from "../../../contracts/log/delays.ts";
 import { gapsIn, type OffsetGaps } from "../../../contracts/operations/offset_gaps.ts";
 import type { Truncation } from "../../../contracts/operations/offset_marks.ts";
+import { jobsTopicOf } from "../../../contracts/log/results.ts";
 import { isInternal } from "../../../contracts/log/internal_topics.ts";
 
 /** The constraints that a topic's configs put on its placements. */
@@ -52,6 +53,8 @@ export class Topic {
   readonly backup: Backup | null;
   /** For a delay topic, the name of the topic that its records wait for (ADR 239). */
   readonly delayTarget: string | null;
+  /** If this is a results topic, the topic of its jobs. */
+  readonly jobsTopic: string | null;
   /** That of partition 0. Other partitions may differ after a reassignment. */
   replicationFactor: number;
   /** After a disaster recovery: the replication factor to restore when nodes join. Otherwise 0. */
@@ -76,7 +79,7 @@ export class Topic {
    * A mirror takes its records unchecked.
    */
   wasAlwaysKeyed = false;
-  /** Pyralog depends on its records, so only compaction removes them, whatever its configs say (ADR 393). */
+  /** Pyralog depends on its records, so only compaction removes them, unless they are results (ADR 393). */
   readonly holdsOwnState: boolean;
   #configs: TopicConfigs;
   /** Identifies the topic in this image's partition table. */
@@ -96,6 +99,7 @@ export class Topic {
     this.holdsOwnState = isInternal(name, internal);
     this.backup = backupOf(name);
     this.delayTarget = targetOf(name);
+    this.jobsTopic = jobsTopicOf(name);
     this.replicationFactor = replicationFactor;
     this.slots = new Int32Array(0);
     this.#configs = this.#applicable(configs);
@@ -181,9 +185,12 @@ export class Topic {
       bytes: bytes === -2 ? this.retentionBytes : bytes,
     };
   }
+  get isCompanion(): boolean {
+    return this.delayTarget !== null || this.jobsTopic !== null;
+  }
   /** Whether responses report it as internal, so that clients leave it out of their listings. */
   get isUnlisted(): boolean {
-    return this.internal || this.delayTarget !== null;
+    return this.internal || this.isCompanion;
   }
   /** Whether each key has one partition, and the partition count is fixed (ADR 236). */
   get isKeyed(): boolean {
@@ -197,13 +204,13 @@ export class Topic {
     return this.configs.compacts || this.configs.isErasable;
   }
   get deletes(): boolean {
-    return this.configs.deletes && !this.holdsOwnState;
+    return this.configs.deletes && (!this.holdsOwnState || this.jobsTopic !== null);
   }
-  /** No default applies to an internal topic. Only a delay topic can allow them, by following its target. */
+  /** No default applies to an internal topic. Only a companion can allow them, by following its main topic. */
   get allowsUncleanElection(): boolean {
     const { allowsUncleanElection, overridesUncleanElection } = this.configs;
     if (!this.holdsOwnState) return allowsUncleanElection;
-    return this.delayTarget !== null && allowsUncleanElection && overridesUncleanElection;
+    return this.isCompanion && allowsUncleanElection && overridesUncleanElection;
   }
   get allowsDeleteRecords(): boolean {
     return this.isMirrored || (!this.holdsOwnState && (this.deletes || !this.compacts));

@@ -1,5 +1,5 @@
-// The layout and configs that a topic needs to hold Pyralog's own state (ADR 393). Delay topics have
-// further rules in delay_topics.ts.
+// The layout and configs that a topic needs to hold Pyralog's own state (ADR 393). Companions have
+// further rules in companion_topics.ts.
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { CommandResult, TopicToCreate } from "../../../contracts/host/commands.ts";

@@ -45,7 +45,7 @@ import { deleteRemoteData } from "./plan_remote.ts";
 import { addKeyedConfigs, checkDefaultCompaction, checkTopicCompaction } from "./keyed_topics.ts";
 import { validateErasureChange } from "./erasable_topics.ts";
 import { validateQueueChange } from "./queue_topics.ts";
-import { inheritedChangeOf, validateDelayConfigs } from "./delay_topics.ts";
+import { inheritedChangesOf, validateCompanionConfigs } from "./companion_topics.ts";
 import { validateInternalChange } from "./internal_topics.ts";
 
 type AlterConfigs = Extract<Command, { kind: "alter-configs" }>;
@@ -106,8 +106,8 @@ export function planConfigs(
     const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
     if (topic === undefined) continue;
     const configs = image.configs.topicConfigs(planned.after);
-    const inherited = inheritedChangeOf(image, topic.name, planned.changes, configs);
-    if (inherited !== null && !all.some(({ name }) => name === inherited.name)) all.push(inherited);
+    for (const inherited of inheritedChangesOf(image, topic.name, planned.changes, configs))
+      if (!all.some(({ name }) => name === inherited.name)) all.push(inherited);
     records.push(...updatePlacements(image, topic, configs, size));
     if (size.isTooLarge) return tooLargePlan;
     if (topic.configs.isTiered && !configs.isTiered)
@@ -283,7 +283,7 @@ function validateValues(
         ErrorCode.INVALID_CONFIG,
         image.configs.validateTopicConfigs(after) ??
           validateConfigLevels(image.featureLevel, after) ??
-          validateDelayConfigs(change.name, after) ??
+          validateCompanionConfigs(change.name, after) ??
           validateInternalChange(image, change.name, after) ??
           validateMirrorChange(image, change.name, after) ??
           validateErasureChange(image, change.name, after) ??

@@ -14,7 +14,7 @@ import { placementOn, stripesOf, validateReplicationFactor } from "../placement/
 import { GroupBuilder, type Location } from "../placement/failure_domains.ts";
 import { PartitionChanges, startReassignments, validateEpochsLeft } from "./plan_partitions.ts";
 import { errorResult, type Plan, success, tooLarge } from "./plan_result.ts";
-import { delayTopicOf } from "../../../contracts/log/delays.ts";
+import { companionsOf } from "../../../contracts/log/internal_topics.ts";
 
 export function planReplicationFactor(
   image: ClusterImage,
@@ -58,11 +58,13 @@ export function planReplicationFactor(
     }
     names.push(name);
   }
-  const delays = image.topicByName(delayTopicOf(topic.name));
-  const inherited =
-    delays && planReplicationFactor(image, { kind, topic: delays.id, replicationFactor });
+  const inherited = companionsOf(topic.name)
+    .flatMap((name) => image.topicByName(name) ?? [])
+    .flatMap(
+      ({ id }) => planReplicationFactor(image, { kind, topic: id, replicationFactor }).records,
+    );
   return {
-    records: [...changes.records(), ...startReassignments(names), ...(inherited?.records ?? [])],
+    records: [...changes.records(), ...startReassignments(names), ...inherited],
     outcome: { kind, result: success },
   };
 }

@@ -48,8 +48,8 @@ import {
 import { type PlacementRules, rulesOf, singleReplicaOrigins } from "../image/topics.ts";
 import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
-import { delayTopicOf } from "../../../contracts/log/delays.ts";
-import { validateNewDelayTopic, withDelayLayout } from "./delay_topics.ts";
+import { companionsOf } from "../../../contracts/log/internal_topics.ts";
+import { validateNewCompanion, withCompanionLayout } from "./companion_topics.ts";
 import { validateConfigLevels } from "../configs/topic_configs.ts";
 import { validateNewInternalTopic, withInternalLayout } from "./internal_topics.ts";
 
@@ -116,7 +116,7 @@ export function planCreateTopics(
     );
   };
   for (const requested of command.topics) {
-    const topic = withInternalLayout(withDelayLayout(image, requested));
+    const topic = withInternalLayout(withCompanionLayout(image, requested));
     // The limits come last, because clients create a topic at every start and ignore that it exists.
     const result = commandError ?? validateNewTopic(image, topic, pending) ?? reserve(topic);
     if (result !== null) {
@@ -223,7 +223,7 @@ function validateNewTopic(
 ): CommandResult | null {
   return (
     validateName(image, topic, pending) ??
-    validateNewDelayTopic(image, topic) ??
+    validateNewCompanion(image, topic) ??
     validateConfigs(image, topic) ??
     validateNewInternalTopic(image, topic, valuesOf(topic)) ??
     (topic.assignments.length > 0
@@ -431,10 +431,10 @@ export function planDeleteTopics(
       topics.push(success);
     }
   }
-  for (const id of [...deleted]) {
-    const delays = image.topicByName(delayTopicOf(image.topicById(id)?.name ?? ""));
-    if (delays !== undefined && !deleted.has(delays.id))
-      records.push({ kind: "delete-topic", topicId: delays.id });
+  for (const name of [...deleted].flatMap((id) => companionsOf(image.topicById(id)?.name ?? ""))) {
+    const companion = image.topicByName(name);
+    if (companion !== undefined && !deleted.has(companion.id))
+      records.push({ kind: "delete-topic", topicId: companion.id });
   }
   return { records, outcome: { kind: "delete-topics", topics } };
 }

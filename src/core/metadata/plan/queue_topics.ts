@@ -1,5 +1,6 @@
 // The changes of a topic's configs that its queues rule out.
 
+import { resultGroupsConfig } from "../../../contracts/log/results.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
 import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { listOf } from "../configs/config_spec.ts";
@@ -29,6 +30,11 @@ export function validateQueueChange(
   const unwilling = startsCompaction && findQueue((rules) => !rules.allowsCompaction);
   if (unwilling)
     return `Compaction would delete unfinished jobs of queue ${unwilling}; to accept that, first declare the queue with allowCompaction (--allow-compaction)`;
+
+  const groups = new Set(listOf(next.resultGroups));
+  const exposed = listOf(before.resultGroups).find((group) => !groups.has(group));
+  if (exposed !== undefined)
+    return `${resultGroupsConfig} must keep ${exposed}, because the topic may hold its results`;
 
   // Otherwise AlterConfigs on a dead-letter topic would lift a Deny on the topic of its queue.
   const sources = new Set(listOf(next.deadLetterSources));

@@ -115,10 +115,10 @@ export class KeyIndexes implements PartitionFeature {
     return led !== undefined && this.#isIndexed(led.topic) && this.#logs.isOpen(slot);
   }
 
-  #isIndexed({ configs, internal, delayTarget }: Topic): boolean {
+  #isIndexed({ configs, internal, isCompanion }: Topic): boolean {
     const isWanted =
       configs.hasKeyIndex ?? (configs.isErasable || (configs.isKeyed && !configs.hasHolds));
-    return isWanted && !internal && delayTarget === null;
+    return isWanted && !internal && !isCompanion;
   }
 
   /** Returns the index, if possible with a tail up to the high watermark. Requires `has`. */

@@ -32,6 +32,8 @@ import { shareEnvelope } from "../../coordinator/groups.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
 import type { StoredPage } from "./backoff_page.ts";
 import { Backoffs } from "./backoffs.ts";
+import { isBackedUp, ResultWriter } from "./result_writer.ts";
+import type { AwaitedResults } from "../select/tracked/held_results.ts";
 import { logPartition } from "../../partition/partition.ts";
 import { isLastSuspect } from "../attempt.ts";
 import { type Selector, selectorKindOf, storesLocks } from "../select/selector.ts";
@@ -91,6 +93,10 @@ export class LoadedPartition {
   #waiting = new Set<(code: number) => void>();
   /** What the save in flight carries. */
   #savingChanges = noChanges;
+  /** While that save is not sent yet, because its large results have no addresses. */
+  #awaited: AwaitedResults | null = null;
+  /** Null until the partition is tracked. */
+  #results: ResultWriter | null = null;
   /** The pages of an earlier selector, which the next save removes. */
   #stalePageIds: readonly number[] = [];
   /** When the coordinator first made the load wait for the previous leader, in monotonic ms. */
@@ -148,10 +154,16 @@ export class LoadedPartition {
     return this.rules.isTracked || this.state?.kind === "tracked";
   }
 
-  /** Null while the queue is paused. */
+  /** When a failed write of results is repeated, in monotonic ms, or Infinity. */
+  get retryAt(): number {
+    return this.state?.tracked ? (this.#results?.retryAt ?? Infinity) : Infinity;
+  }
+
+  /** Null while the queue is paused, or cannot store the results of further jobs. */
   currentSupplier(): Supplier | null {
     this.#switch();
-    return this.rules.isPaused ? null : this.#supplier;
+    const tracked = this.state?.tracked;
+    return this.rules.isPaused || (tracked && isBackedUp(tracked.outcomes)) ? null : this.#supplier;
   }
 
   /** Does the work that no fetch asks for. */
@@ -212,17 +224,43 @@ export class LoadedPartition {
     run(this.#load(), onLoaded, () => (this.isDropped ? this.dropCode : undefined));
   }
 
+  /** Call before `flush`. */
+  moveResults(): void {
+    const outcomes = this.state?.tracked?.outcomes;
+    if (outcomes === undefined) return;
+    this.#results ??= new ResultWriter(this.#host, this, (hasMoved) => {
+      // A save that waits for the addresses stores them itself.
+      if (hasMoved && this.state !== null && this.#awaited === null) this.state.isDirty = true;
+      this.markChanged();
+    });
+    this.#results.advance(outcomes);
+  }
+
   /** Starts the next save if one is needed. */
   flush(): void {
     const { state } = this;
+    const outcomes = state?.tracked?.outcomes;
+    const isMoving = outcomes?.resultFlow === "moving";
+    if (this.#awaited !== null && (!isMoving || this.#awaited.isStored())) {
+      const pages = this.#awaited.withAddresses(this.#savingChanges.pages);
+      this.#savingChanges = { ...this.#savingChanges, pages };
+      this.#awaited = null;
+      this.#save();
+    }
     if (state === null || this.#saving !== null) return;
     if (!state.isDirty && !this.#needsSync) return;
     this.#savingChanges = state.isDirty ? this.#encode(state, []) : noChanges;
+    if (state.isDirty && isMoving && outcomes.held.largeCount > 0)
+      this.#awaited = outcomes.held.awaitLarge();
+    state.isDirty = false;
+    [this.#saving, this.#waiting, this.#needsSync] = [this.#waiting, new Set(), false];
+    if (this.#awaited === null) this.#save();
+  }
+
+  #save(): void {
     const { bootId } = this.#host.settings;
     const save = { kind: "share-save", ...this.#savingChanges, isLast: false, bootId } as const;
-    state.isDirty = false;
-    const saving = this.#waiting;
-    [this.#saving, this.#waiting, this.#needsSync] = [saving, new Set(), false];
+    const saving = this.#saving ?? [];
     this.#request(
       (header) => ({ ...header, ...save }),
       ({ code }) => {
@@ -300,6 +338,7 @@ export class LoadedPartition {
     [this.dropCode, this.state, this.#savingChanges] = [code, null, noChanges];
     this.#supplier?.close();
     this.#supplier = null;
+    this.#awaited = null;
     this.#endRequest();
     this.#host.work.cancel(this);
     this.markChanged();

@@ -7,6 +7,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { anyStateId } from "../../../contracts/log/share.ts";
 import { LoadedPartition } from "./loaded_partition.ts";
+import { OutcomeMemory } from "./outcome_memory.ts";
 import type { Supplies } from "../select/supplier.ts";
 import type { ShareHost } from "../share_host.ts";
 
@@ -33,6 +34,7 @@ export class LoadedPartitions {
   readonly #byGroup = new Map<string, Set<LoadedPartition>>();
   readonly #memory = new Map<LoadedPartition, Holding>();
   readonly #timers = new Deadlines<LoadedPartition>();
+  readonly #outcomes: OutcomeMemory;
   #changed = new Set<LoadedPartition>();
 
   /** `isKept` selects the holders whose locks a partition's next leader gets. */
@@ -40,6 +42,7 @@ export class LoadedPartitions {
     this.#isKept = isKept;
     this.#host = supplies.host;
     this.#supplies = supplies;
+    this.#outcomes = new OutcomeMemory(supplies.host);
   }
 
   all(): Iterable<LoadedPartition> {
@@ -130,6 +133,7 @@ export class LoadedPartitions {
       if (isUnused) partition.usedAt = now;
       partition.markChanged();
     });
+    this.#outcomes.tick();
   }
 
   /** Saves the partitions that have changed since the last call, and passes each to `then`. */
@@ -141,9 +145,14 @@ export class LoadedPartitions {
       const { state, group, owner, usedAt } = partition;
       const failureChars = state ? state.failureChars + state.backoffs.failureChars : 0;
       const extraBytes = backoffBytes * (state?.backoffs.size ?? 0) + 2 * failureChars;
-      const bytes = bytesOf(group, state?.rangeCount ?? 0) + extraBytes;
+      partition.moveResults();
+      const resultBytes = this.#outcomes.update(partition);
+      const bytes = bytesOf(group, state?.rangeCount ?? 0) + extraBytes + resultBytes;
       if (state !== null)
-        this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));
+        this.#timers.set(
+          partition,
+          Math.min(state.nextDeadline, partition.retryAt, usedAt + idleMs),
+        );
       this.#memory.get(partition)?.resize(bytes);
       if (state !== null) state.isMemoryShort = !this.#host.budgets.state.canCharge(owner, bytes);
       partition.flush();

@@ -267,7 +267,9 @@ class Users {
     const offsets = Array.from({ length: Math.min(end, 20) }, (_, i) => end - 1 - i);
     const ids = [encoder.encode(`${this.#scenario.random.below(this.#idCount)}`)];
     const node = client.guessLeader(name, 0);
-    const response = yield* client.request(node, "DescribeJobs", 0, { ...target, ids, offsets });
+    const waitMs = this.#scenario.random.pick([0, 0, 300]);
+    const request = { ...target, ids, offsets: waitMs > 0 ? [] : offsets, waitMs };
+    const response = yield* client.request(node, "DescribeJobs", 1, request);
     if (!response || !isOk(response, ...earlyErrors)) return;
     for (const { offset, state, result } of response.jobs)
       this.#jobs.onReport(offset, state, result, sentAt);

@@ -18,6 +18,7 @@ import {
   type Delivery,
   type Exchange,
   failureOf,
+  resultOf,
   type QueueModel,
 } from "../../checkers/queue_model.ts";
 import type { PartitionModel } from "../../checkers/topic_model.ts";
@@ -287,7 +288,7 @@ export class Worker {
           type === putBackType && { acknowledgeTypes: [postponeType], postponeScope: scope }),
         failure: failureOf(job),
         delayMs: report?.delayMs ?? -1,
-        result: this.#queue.jobs && new TextEncoder().encode(failureOf(job)),
+        result: this.#queue.jobs && new TextEncoder().encode(resultOf(job)),
       }));
       return { partitionIndex: each.index, acknowledgementBatches };
     });

@@ -26,6 +26,7 @@ import {
   outcomeKeptMs,
   resultSizeAt,
   Ring,
+  ringBytesMax,
   sequenceOf,
   withoutResults,
   writeAddress,
@@ -48,11 +49,8 @@ export interface OutcomeMark {
   readonly isChecked: boolean;
 }
 
-const mebibyte = 1024 * 1024;
-/** By `Ring`. */
-const ringBytesMax = [8 * mebibyte, mebibyte, mebibyte, 2 * mebibyte];
 /** Of the results that have no results topic to go to. */
-const heldBytesMax = 8 * mebibyte;
+const heldBytesMax = 8 * 1024 * 1024;
 const newPageBytes = 256;
 const removedValue = new Uint8Array(1);
 const encoder = new TextEncoder();

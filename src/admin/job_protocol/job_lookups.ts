@@ -1,0 +1,70 @@
+// Lets concurrent lookups of a queue's IDs share requests (ADR 406).
+
+import { jobsPerRequestMax } from "../../contracts/log/jobs.ts";
+import type { QueueId } from "../queues.ts";
+import {
+  idBytesOf,
+  type JobHost,
+  lookUpDelayedJob,
+  lookUpQueuedJobs,
+  type StoredJob,
+} from "./jobs.ts";
+
+interface Lookup {
+  readonly id: string;
+  resolve(job: StoredJob | null): void;
+  reject(error: unknown): void;
+}
+
+/** Like `lookUpJob`, for several IDs. */
+export async function lookUpJobs(
+  host: JobHost,
+  queue: QueueId,
+  ids: readonly string[],
+  includesRecords: boolean,
+  wait?: Parameters<typeof lookUpQueuedJobs>[4],
+): Promise<(StoredJob | null)[]> {
+  const delayed = (await host.hasDelays(queue.topic))
+    ? await Promise.all(ids.map((id) => lookUpDelayedJob(host, queue.topic, id)))
+    : [];
+  const rest = ids.filter((_, i) => !delayed[i]);
+  const queued = (await lookUpQueuedJobs(host, queue, rest, includesRecords, wait)).values();
+  return ids.map((_, i) => delayed[i] ?? queued.next().value ?? null);
+}
+
+export class JobLookups {
+  readonly #host: JobHost;
+  readonly #queue: QueueId;
+  /** While a request is in flight: the lookups for the next one. That one could miss what came before them. */
+  #pending: Lookup[] | null = null;
+
+  constructor(host: JobHost, queue: QueueId) {
+    this.#host = host;
+    this.#queue = queue;
+  }
+
+  lookUp(id: string): Promise<StoredJob | null> {
+    return new Promise((resolve, reject) => {
+      idBytesOf(this.#host, id);
+      const lookup = { id, resolve, reject };
+      if (this.#pending !== null) this.#pending.push(lookup);
+      else void this.#run((this.#pending = [lookup]));
+    });
+  }
+
+  async #run(pending: Lookup[]): Promise<void> {
+    while (pending.length > 0) {
+      // The callers of the last response send their next lookups in the same turn.
+      await new Promise(setImmediate);
+      const lookups = pending.splice(0, jobsPerRequestMax);
+      const ids = lookups.map(({ id }) => id);
+      try {
+        const jobs = await lookUpJobs(this.#host, this.#queue, ids, true);
+        for (const [i, { resolve }] of lookups.entries()) resolve(jobs[i] ?? null);
+      } catch (error) {
+        for (const { reject } of lookups) reject(error);
+      }
+    }
+    this.#pending = null;
+  }
+}
