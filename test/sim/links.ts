@@ -17,6 +17,8 @@ import { fail } from "./violation.ts";
 
 /** For what is not a record: headers, acknowledgments, probes, digests and the light load. */
 const overheadBytesPerMs = 12;
+/** A short phase has as many acknowledgments as a long one. This is a sixth of the smallest large record. */
+const overheadBytesMin = 16_000;
 
 function drawParameters(random: SimRandom, overrides: Overrides) {
   const drawn = {
@@ -100,7 +102,7 @@ class Run {
     run();
     this.#drainLinks();
     if (this.#epochs() !== epochs) fail(`X1: a partition changed its leader during the ${phase}`);
-    const overheadBytes = overheadBytesPerMs * (cluster.clock.now - startMs);
+    const overheadBytes = overheadBytesMin + overheadBytesPerMs * (cluster.clock.now - startMs);
     for (const [index, node] of cluster.nodes.entries()) {
       const after = bytesOf(node);
       const receivedBytes = after.receivedBytes - (before[index]?.receivedBytes ?? 0);
