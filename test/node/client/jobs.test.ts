@@ -83,7 +83,7 @@ test("jobs: an ID runs once at a time, and its sender gets the result or the rea
   expect(await queue.lookUp({ id: "none" })).toBeNull();
   expect((await queue.send(1, { id: "a" })).isDuplicate).toBe(false);
   const reset = ["group", "reset", queue.name, "--topic", queue.name, "--to", "earliest"];
-  expect((await node().cli([...reset, "--dry-run"])).err).toContain("canceled jobs");
+  expect((await node().cli([...reset, "--dry-run"])).err).toContain("repeats 4 finished jobs and");
 }, 30_000);
 
 test("jobs: only a queue with the option result stores one, and a large one does not repeat its job", async () => {
