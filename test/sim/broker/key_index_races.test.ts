@@ -147,6 +147,19 @@ test("key index: the partial copy of a lost run is deleted as soon as the run is
   expect(files.has(partialCopy)).toBe(false);
 });
 
+test("key index: the partial copy of a lost run is deleted although no read needs the run", () => {
+  const table = new Table(uncompacted, 3, smallRuns);
+  const { cluster, leader } = table;
+  fill(cluster, 10);
+  const partialCopy = `${elementAt(runFilesOf(leader), 0)[0]}.tmp`;
+  for (const node of cluster.nodes.values()) deleteRunFiles(node);
+  const { files } = cluster.restart(elementAt(table.followers, 0).machine.id).machine.drive.chunks;
+  table.wait(3000);
+  files.set(partialCopy, new Uint8Array(1));
+  table.wait(61_000);
+  expect(files.has(partialCopy)).toBe(false);
+});
+
 test("key index: concurrent readers share the load of the tail", () => {
   const { cluster, leader } = new Table(uncompacted, 1, smallRuns);
   fill(cluster, 5);

@@ -501,9 +501,11 @@ export class ChunkReplicas implements PartitionFeature {
     // The sources may have newer metadata, in which the chunk is garbage or stored elsewhere.
     if (!isAbsent || !(yield* this.#lease.confirm())) return "missing";
     const chunk = this.#assignedFiles(slot).find((each) => compareIds(each, name) === 0);
-    return chunk !== undefined && this.hasTriedAll(slot, chunk, sources, epochs)
-      ? "lost"
-      : "missing";
+    if (chunk === undefined || !this.hasTriedAll(slot, chunk, sources, epochs)) return "missing";
+    // A move does not wait for runs, so their source can delete one that is partly copied.
+    if (isRunId(name) && this.#find(slot, name)?.hasFailedRead !== true)
+      yield* this.#deleteFile(name);
+    return "lost";
   }
 
   *#copy(slot: Slot, chunk: ChunkName, size: number, source: NodeId): Steps<ChunkRead["status"]> {
