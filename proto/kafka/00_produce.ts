@@ -110,8 +110,8 @@ export const Produce = api("Produce", {
           .tag(extensionTag)
           .ignorable(),
         /**
-         * A Pyralog extension for a batch with schedules: for each record, the due time of its ID's
-         * schedule in Unix ms, or -1 (ADR 276).
+         * A Pyralog extension for a delay topic: for each record, the due time in Unix ms of its ID's
+         * schedule (ADR 276), or of the record that it has left waiting (ADR 400), or -1.
          */
         scheduleTimes: array(int64)
           .since(9)

@@ -84,7 +84,7 @@ export const DescribeJobs = api("DescribeJobs", {
       id: bytes.nullable(),
       key: bytes.nullable(),
       timestamp: int64,
-      /** Its key, value and headers, as a record batch encodes them. Null if they exceed 1 MiB. */
+      /** Its key, value and headers, as a record batch encodes them. Null if they exceed 1 MiB. A delayed job has them as in LookUpDelayed. */
       record: bytes.nullable(),
       /** Unix ms, or -1 unless the job is delayed. */
       deliverAt: int64.since(1).default(-1).ignorable(),
@@ -94,11 +94,15 @@ export const DescribeJobs = api("DescribeJobs", {
         .default(null)
         .since(1)
         .ignorable(),
+      /** The state of a schedule's latest run. The fields from `offset` to `droppedResultBytes` are that run's. */
+      runState: int8.since(1).ignorable(),
     }),
     /** Where the next page starts, or -1 after the last one. */
     nextOffset: int64,
     isTracked: bool,
     isPaused: bool,
+    /** Whether a lookup by IDs has covered the delayed jobs. Otherwise the caller must ask the delay leader. */
+    includesDelayed: bool.since(1).ignorable(),
   },
 });
 export type DescribeJobsRequest = RequestOf<typeof DescribeJobs>;

@@ -12,6 +12,7 @@ import {
   int32,
   int64,
   string,
+  uuid,
 } from "../schema.ts";
 import { jobSelection } from "./1070_describe_jobs.ts";
 
@@ -28,6 +29,13 @@ export const AlterJobs = api("AlterJobs", {
     reason: string,
     /** The caller has canceled a delayed job of each of these IDs. The queue records that as their outcome. */
     delayedIds: array(bytes),
+    /** Random, or zero. The retry of a cancel with the same token counts the jobs of the first attempt. */
+    token: uuid.tag(0),
+    /**
+     * For a cancel by IDs or by key, if ConfirmJobs has reported `ordersDelays`: 0 or `nextDelayedOffset`, to
+     * cancel the delayed jobs first. That needs a token, and Write on the topic.
+     */
+    delayedFrom: int64.default(-1).tag(1),
   },
   response: {
     errorCode: int16,
@@ -36,6 +44,8 @@ export const AlterJobs = api("AlterJobs", {
     counts: array(int32),
     /** Where the next request for the key starts, or -1 after the last one. */
     nextOffset: int64,
+    /** The `delayedFrom` of the next request for the key. */
+    nextDelayedOffset: int64.default(-1).tag(0),
   },
 });
 export type AlterJobsRequest = RequestOf<typeof AlterJobs>;

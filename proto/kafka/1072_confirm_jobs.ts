@@ -30,6 +30,8 @@ export const ConfirmJobs = api("ConfirmJobs", {
     duplicates: array(int8),
     isTracked: bool,
     isOrdered: bool,
+    /** The queue and its delayed jobs have one order, so a sender leaves the delay leader to it (ADR 400). */
+    ordersDelays: bool.tag(0),
   },
 });
 export type ConfirmJobsRequest = RequestOf<typeof ConfirmJobs>;

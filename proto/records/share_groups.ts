@@ -59,6 +59,17 @@ export const deliveryState = {
     recovery: int64,
     decidedOffset: int64.tag(0),
     droppedFrom: int64.default(-1).tag(1),
+    order: struct({
+      delayTopicId: uuid,
+      checksFrom: int64,
+      epoch: int32,
+      request: int64,
+      place: int64,
+      decidedTo: int64,
+    })
+      .nullable()
+      .default(null)
+      .tag(2),
   })
     .nullable()
     .default(null)

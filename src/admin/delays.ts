@@ -43,6 +43,7 @@ export interface DelayedRecord {
 interface StoredTimes {
   /** Its append time. */
   readonly timestamp: number;
+  /** The due time of a schedule, or of the record that `ifExists` has left waiting. */
   readonly scheduleTime?: number | undefined;
 }
 
@@ -143,7 +144,7 @@ export function toDelayedRecord(
 export function storedTimeOf(options: DelayOptions, stored: StoredTimes): number | null {
   const { delayMs = 0, deliverAt, everyMs, cron } = options;
   if ((everyMs ?? cron) !== undefined) return stored.scheduleTime ?? null;
-  return Math.ceil(deliverAt ?? stored.timestamp + delayMs);
+  return stored.scheduleTime ?? Math.ceil(deliverAt ?? stored.timestamp + delayMs);
 }
 
 /**

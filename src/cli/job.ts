@@ -48,7 +48,7 @@ function selectionOf(id: string | undefined, flags: Flags, choices: string): Job
   };
 }
 
-function asText({ key, record, progress, result, ...facts }: StoredJob) {
+function asText({ key, record, progress, result, latestRun, ...facts }: StoredJob) {
   return {
     ...facts,
     key: key && toDisplayText(key),
@@ -56,6 +56,11 @@ function asText({ key, record, progress, result, ...facts }: StoredJob) {
     headers: record?.headers.map((each) => ({ ...each, value: toDisplayText(each.value) })) ?? [],
     progress: progress && toDisplayText(progress),
     result: result && toDisplayText(result),
+    latestRun: latestRun && {
+      ...latestRun,
+      progress: latestRun.progress && toDisplayText(latestRun.progress),
+      result: latestRun.result && toDisplayText(latestRun.result),
+    },
   };
 }
 
@@ -162,6 +167,8 @@ export async function get(
       "it was never sent, or the queue no longer remembers it",
     );
   const job = asText(stored);
+  // A schedule has none of these itself.
+  const run = job.latestRun ?? job;
   const rows = {
     ID: job.id,
     State: job.postponed === null ? job.state : `${job.state} (postponed: ${job.postponed})`,
@@ -170,14 +177,15 @@ export async function get(
     Priority: job.priority,
     Attempt: job.attempt === 0 ? null : formatAttempt(job),
     Due: job.deliverAt && timeOf(job.deliverAt),
-    "Next attempt": job.nextAttemptAt && timeOf(job.nextAttemptAt),
-    Finished: job.finishedAt && timeOf(job.finishedAt),
-    Error: job.error,
+    "Latest run": job.latestRun?.state ?? null,
+    "Next attempt": run.nextAttemptAt && timeOf(run.nextAttemptAt),
+    Finished: run.finishedAt && timeOf(run.finishedAt),
+    Error: run.error,
     Value: job.value,
-    Progress: job.progress,
-    Result: job.isResultDropped
+    Progress: run.progress,
+    Result: run.isResultDropped
       ? "not stored: too large, or displaced by newer results"
-      : job.result,
+      : run.result,
   };
   await showOne(
     format,

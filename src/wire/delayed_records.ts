@@ -133,6 +133,11 @@ export function textOf(value: Uint8Array | null): string {
   return value === null ? "" : decoder.decode(value);
 }
 
+/** The value of `DelayHeader.after`, or an empty string. */
+export function placeTextOf(headers: readonly RecordHeader[]): string {
+  return textOf(headers.findLast(({ key }) => key === DelayHeader.after)?.value ?? null);
+}
+
 export function textHeader(key: string, value: string | number): RecordHeader {
   return { key, value: encoder.encode(String(value)) };
 }

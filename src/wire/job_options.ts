@@ -2,6 +2,7 @@
 // a copy of the headers keeps. Only a job's first send sets its options (ADR 412).
 
 import { hasBytesAt, noBytes } from "../base/arrays.ts";
+import { DelayHeader } from "../contracts/log/delays.ts";
 import {
   type IfExists,
   ifExistsValues,
@@ -15,7 +16,7 @@ import { decimalAt, textOf } from "./delayed_records.ts";
 import type { RecordHeader } from "./records.ts";
 
 /** These say how one send relates to the other jobs of its ID, so they are wrong for any later write. */
-const ofOneSend: readonly string[] = [JobHeader.ifExists, "pyralog-after"];
+const ofOneSend: readonly string[] = [JobHeader.ifExists, DelayHeader.after];
 
 /**
  * The headers that a copy must lack. An import, an upload, a redrive and a forward write the `sameJob` again,

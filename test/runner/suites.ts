@@ -98,6 +98,7 @@ const seedRuns = Object.entries({
   topologies: "--set topology=any",
   links: "--of links",
   erasure: "--of erasure",
+  "job-ids": "--of job-ids",
   delays: "--set delays=1",
   "ordered-queue": "--set workloads= --set orderedQueue=1",
   "tracked-queue": "--set workloads= --set trackedQueue=1",

@@ -18,6 +18,7 @@ export const simulators = {
   saturation: async (): Promise<Simulate> => (await import("./saturation.ts")).simulate,
   links: async (): Promise<Simulate> => (await import("./links.ts")).simulate,
   erasure: async (): Promise<Simulate> => (await import("./erasure/simulation.ts")).simulate,
+  "job-ids": async (): Promise<Simulate> => (await import("./job_ids.ts")).simulate,
   raft: async (): Promise<Simulate> => (await import("./component/raft/simulation.ts")).simulate,
   replication: async (): Promise<Simulate> =>
     (await import("./component/replication/run.ts")).simulate,

@@ -1,6 +1,7 @@
 // Retries, rejects and cancels single jobs, or the jobs of one key (ADR 305).
 
 import type { AlterJobsRequest } from "../../../proto/kafka/1071_alter_jobs.ts";
+import { topicId } from "../../base/ids.ts";
 import { JobAction, jobsPerRequestMax } from "../../contracts/log/jobs.ts";
 import { deadLetterMessageCharsMax } from "../../limits/limits.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
@@ -23,8 +24,8 @@ import type { QueueId } from "../queues.ts";
 export type JobActionName = keyof typeof JobAction;
 
 /**
- * Returns how many jobs have changed. That lacks those of an attempt whose response was lost. `reason` is
- * for the dead letters of rejected jobs, which otherwise have their last error.
+ * Returns how many jobs have changed. Except in a cancel, that lacks those of an attempt whose response was
+ * lost. `reason` is for the dead letters of rejected jobs, which otherwise have their last error.
  */
 export async function alterJobs(
   host: JobHost,
@@ -42,16 +43,19 @@ export async function alterJobs(
     reason: abbreviate(reason, deadLetterMessageCharsMax).toWellFormed(),
   };
   let count = 0;
+  let delayedFrom = -1;
   const delayedIds: Uint8Array[] = [];
   if (action === "cancel" && offset === undefined && (await host.hasDelays(queue.topic))) {
-    const { isTracked } = await describeTracking(host, queue);
+    const { isTracked, ordersDelays } = await describeTracking(host, queue);
+    if (ordersDelays) delayedFrom = 0;
     // A request that fails in an untracked queue must not have canceled some of its jobs.
-    if (isTracked || id !== undefined)
+    else if (isTracked || id !== undefined) {
       count = await cancelDelayedJobs(host, queue, selection, delayedIds);
-    if (!isTracked && count > 0) return count;
-    if (count > 0) delayedIds.push(...fields.ids);
-    // No job has the empty ID, so this waits for the jobs that are in flight to the queue.
-    if (isTracked) await lookUpDelayedJob(host, queue.topic, "");
+      if (!isTracked && count > 0) return count;
+      if (count > 0) delayedIds.push(...fields.ids);
+      // No job has the empty ID, so this waits for the jobs that are in flight to the queue.
+      if (isTracked) await lookUpDelayedJob(host, queue.topic, "");
+    }
   }
   // Without an outcome, a lookup would report an earlier job of the ID. The last ones go with the action.
   while (delayedIds.length > jobsPerRequestMax) {
@@ -60,10 +64,11 @@ export async function alterJobs(
   }
   for (const partition of partitions)
     for (let fromOffset = 0; fromOffset >= 0;) {
-      const request = { ...fields, fromOffset, delayedIds: delayedIds.splice(0) };
-      const { counts, nextOffset } = await send(host, queue, partition, request);
-      for (const each of counts) count += each;
-      fromOffset = key === null ? -1 : nextOffset;
+      const request = { ...fields, fromOffset, delayedFrom, delayedIds: delayedIds.splice(0) };
+      const response = await send(host, queue, partition, request);
+      for (const each of response.counts) count += each;
+      fromOffset = key === null ? -1 : response.nextOffset;
+      delayedFrom = response.nextDelayedOffset;
     }
   return count;
 }
@@ -74,13 +79,14 @@ function send(
   partition: number,
   fields: Partial<AlterJobsRequest> & Pick<AlterJobsRequest, "action" | "reason" | "delayedIds">,
 ) {
-  const request = { ...selectAll(queue, partition), ...fields };
+  const token = topicId(newCancelToken());
+  const request = { ...selectAll(queue, partition), token, delayedFrom: -1, ...fields };
   return host.atLeader({ ...queue, partition }, async (node) =>
     checkResult(node, await requireJobs(node).call("AlterJobs", request), `queue ${queue.topic}`),
   );
 }
 
-/** It comes first, because a job moves from the delay topic to the queue and never back. */
+/** For a queue that does not order its delays. It comes first, because a job moves from the delay topic to the queue and never back. */
 function cancelDelayedJobs(
   host: JobHost,
   { topic }: QueueId,

@@ -32,11 +32,13 @@ export type JobTiming = "now" | "delayed" | "scheduled";
 export interface Tracking {
   readonly isTracked: boolean;
   readonly isOrdered: boolean;
+  /** The cluster keeps one order of the queue's delayed and queued jobs (ADR 400). */
+  readonly ordersDelays: boolean;
 }
 
 /** How long a sender waits to learn whether its stored job was a duplicate. */
 const confirmMs = 5000;
-const untracked: Tracking = { isTracked: false, isOrdered: false };
+const untracked: Tracking = { isTracked: false, isOrdered: false, ordersDelays: false };
 
 /** Returns the name of an option that only a tracked queue applies, or null. */
 export function findTrackedOption(options: JobOptions, timing: JobTiming): string | null {
@@ -78,12 +80,17 @@ export function jobHeadersOf(
   return headers;
 }
 
-/** Returns the due time of the delayed job that makes a new delayed job unnecessary, or null. */
+/**
+ * Returns the due time of the delayed job that makes a new delayed job unnecessary, or null. A cluster that
+ * orders delays decides that itself, when it stores the job.
+ */
 export async function findKeptDueTime(
   host: JobHost,
   { topic }: QueueId,
   { id, ifExists = "replace" }: JobOptions,
+  tracking: Tracking | null,
 ): Promise<number | null> {
+  if (tracking?.ordersDelays) return null;
   if (id === undefined || ifExists === "replace" || !(await host.hasDelays(topic))) return null;
   const job = await lookUpDelayedJob(host, topic, id);
   // The delay topic rejects a job that has the ID of a schedule.

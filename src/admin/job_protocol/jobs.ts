@@ -12,7 +12,13 @@ import { isFinished, type JobStateName, jobStates } from "../../text/job_summary
 import { textOf } from "../../wire/delayed_records.ts";
 import { type RecordHeader, readPayload } from "../../wire/records.ts";
 import { listDelayed } from "../delay_listing.ts";
-import { lookUpDelayed, type ScheduleRule, validateId, type WaitingRecord } from "../delays.ts";
+import {
+  lookUpDelayed,
+  type ScheduleRule,
+  validateId,
+  type WaitingRecord,
+  waitingRecordOf,
+} from "../delays.ts";
 import { checkResult, type Endpoint, type PartitionId } from "../endpoint.ts";
 import type { QueueId } from "../queues.ts";
 
@@ -58,7 +64,15 @@ export interface JobFacts {
   readonly isResultDropped: boolean;
 }
 
+/** What a lookup of a schedule says about its latest run. */
+export type RunFacts = Pick<
+  JobFacts,
+  "state" | "offset" | "attempt" | "error" | "nextAttemptAt" | "finishedAt" | "isResultDropped"
+>;
+
 export interface StoredJob extends JobFacts {
+  /** Of a schedule that a lookup has found: its unfinished run, or else the latest outcome of its ID. */
+  readonly latestRun: (RunFacts & Pick<StoredJob, "progress" | "result">) | null;
   readonly key: Uint8Array | null;
   /** Null if it was not requested, exceeds 1 MiB, or was deleted. */
   readonly record: {
@@ -165,8 +179,9 @@ function describe(
 /** Returns null for an unknown job. A dropped duplicate counts as canceled. */
 function jobOf(entry: Entry, partition: number): StoredJob | null {
   if (entry.state === JobState.unknown) return null;
+  if (entry.state === JobState.delayed) return describedDelayedJobOf(entry, partition);
   const state = jobStates.find((name) => JobState[name] === entry.state);
-  const { offset, attempt, behind, key, progress, result, schedule } = entry;
+  const { offset, attempt, behind, key, progress, result } = entry;
   const timeOf = (time: number): number | null => (time < 0 ? null : time);
   return {
     state: state ?? "canceled",
@@ -181,11 +196,9 @@ function jobOf(entry: Entry, partition: number): StoredJob | null {
     behind: Math.max(0, behind),
     timestamp: entry.timestamp > 0 ? entry.timestamp : null,
     finishedAt: timeOf(entry.finishedAt),
-    deliverAt: timeOf(entry.deliverAt),
-    schedule: schedule && {
-      ...schedule,
-      everyMs: schedule.cron === null ? schedule.everyMs : null,
-    },
+    deliverAt: null,
+    schedule: null,
+    latestRun: null,
     isResultDropped: entry.droppedResultBytes > 0,
     droppedResultBytes: entry.droppedResultBytes,
     key,
@@ -193,6 +206,23 @@ function jobOf(entry: Entry, partition: number): StoredJob | null {
     progress,
     result,
   };
+}
+
+function describedDelayedJobOf(entry: Entry, partition: number): StoredJob {
+  const { key, deliverAt, schedule: rule } = entry;
+  const schedule = rule && { ...rule, everyMs: rule.cron === null ? rule.everyMs : null };
+  const { value = null, headers = [] } = entry.record ? waitingRecordOf(entry.record) : {};
+  const id = textOf(entry.id);
+  const job = delayedJobOf({ id, key, deliverAt, schedule, value, headers, partition: null });
+  const run = jobOf({ ...entry, state: entry.runState, record: null }, partition);
+  return withLatestRun({ ...job, record: entry.record && job.record }, run);
+}
+
+function withLatestRun(job: StoredJob, run: StoredJob | null): StoredJob {
+  if (job.schedule === null || run === null) return job;
+  const { state, offset, attempt, error, nextAttemptAt, finishedAt, isResultDropped } = run;
+  const facts = { state, offset, attempt, error, nextAttemptAt, finishedAt, isResultDropped };
+  return { ...job, latestRun: { ...facts, progress: run.progress, result: run.result } };
 }
 
 function delayedJobOf({ id, key, deliverAt, schedule, value, headers }: WaitingRecord): StoredJob {
@@ -212,6 +242,7 @@ function delayedJobOf({ id, key, deliverAt, schedule, value, headers }: WaitingR
     finishedAt: null,
     deliverAt,
     schedule,
+    latestRun: null,
     isResultDropped: false,
     droppedResultBytes: 0,
     key,
@@ -236,35 +267,72 @@ export async function lookUpDelayedJob(host: JobHost, topic: string, id: string)
   return found && delayedJobOf(found);
 }
 
-/** Asks only the queue's leader, so the result lacks delayed jobs. It has an entry for each ID. `wait` is as in DescribeJobs. */
+/**
+ * Asks only the queue's leader. `jobs` has an entry for each ID, and may lack the delayed jobs unless
+ * `includesDelayed`. `wait` is as in DescribeJobs.
+ */
+export async function lookUpAtQueue(
+  host: JobHost,
+  queue: QueueId,
+  ids: readonly string[],
+  includesRecords: boolean,
+  wait = noWait,
+): Promise<{ readonly jobs: (StoredJob | null)[]; readonly includesDelayed: boolean }> {
+  const found: (StoredJob | null)[] = [];
+  let includesDelayed = true;
+  while (found.length < ids.length) {
+    const rest = ids.slice(found.length, found.length + jobsPerRequestMax);
+    const request = { ids: rest.map((id) => idBytesOf(host, id)), includesRecords };
+    const waits = found.length === 0 && rest.length === ids.length;
+    const response = await describe(host, queue, 0, waits ? { ...request, ...wait } : request);
+    if (response.jobs.length === 0)
+      throw host.errorOf(ErrorCode.UNKNOWN_SERVER_ERROR, queue.topic, "the response has no job");
+    includesDelayed &&= response.includesDelayed;
+    for (const [i, entry] of response.jobs.entries()) {
+      const job = jobOf(entry, 0);
+      found.push(job && { ...job, id: rest[i] ?? null });
+    }
+  }
+  return { jobs: found, includesDelayed };
+}
+
+/** Like `lookUpAtQueue`, for a caller that has asked the delay leader, or needs no delayed jobs. */
 export async function lookUpQueuedJobs(
+  ...query: Parameters<typeof lookUpAtQueue>
+): Promise<(StoredJob | null)[]> {
+  return (await lookUpAtQueue(...query)).jobs;
+}
+
+/**
+ * An ID names its delayed job, else its first unfinished job, else its latest outcome. Null means that the
+ * job is unknown or its outcome has expired. `wait` applies to the first request.
+ *
+ * If the queue's leader does not answer for the delayed jobs, this asks the delay leader, and then the queue
+ * again. A job moves from the delay topic to the queue and never back, so that is the order of the requests.
+ */
+export async function lookUpJobs(
   host: JobHost,
   queue: QueueId,
   ids: readonly string[],
   includesRecords: boolean,
   wait = noWait,
 ): Promise<(StoredJob | null)[]> {
-  const found: (StoredJob | null)[] = [];
-  while (found.length < ids.length) {
-    const rest = ids.slice(found.length, found.length + jobsPerRequestMax);
-    const request = { ids: rest.map((id) => idBytesOf(host, id)), includesRecords };
-    const waits = found.length === 0 && rest.length === ids.length;
-    const { jobs } = await describe(host, queue, 0, waits ? { ...request, ...wait } : request);
-    if (jobs.length === 0)
-      throw host.errorOf(ErrorCode.UNKNOWN_SERVER_ERROR, queue.topic, "the response has no job");
-    for (const [i, entry] of jobs.entries()) {
-      const job = jobOf(entry, 0);
-      found.push(job && { ...job, id: rest[i] ?? null });
-    }
-  }
-  return found;
+  for (const id of ids) idBytesOf(host, id);
+  const request = lookUpAtQueue(host, queue, ids, includesRecords, wait);
+  // A delayed job has an ID without tracking too, and needs no permission on the group.
+  const first = await request.catch(() => null);
+  if (first?.includesDelayed || !(await host.hasDelays(queue.topic))) return (await request).jobs;
+  const delayed = await Promise.all(ids.map((id) => lookUpDelayedJob(host, queue.topic, id)));
+  if (delayed.every((job) => job !== null && (job.schedule === null || first === null)))
+    return delayed;
+  await request;
+  const queued = await lookUpQueuedJobs(host, queue, ids, includesRecords);
+  return delayed.map((job, i) =>
+    job ? withLatestRun(job, queued[i] ?? null) : (queued[i] ?? null),
+  );
 }
 
-/**
- * An ID names its delayed job, else its first unfinished job, else its latest outcome. Null means that the
- * job is unknown or its outcome has expired. A job moves from the delay topic to the queue and never back,
- * so that is the order of the requests.
- */
+/** See `lookUpJobs` for the job of an ID. */
 export async function lookUpJob(
   host: JobHost,
   queue: QueueId,
@@ -273,15 +341,9 @@ export async function lookUpJob(
 ): Promise<StoredJob | null> {
   const [partition = 0] = await partitionsOf(host, queue, selection);
   const { id, offset = 0 } = selection;
-  if (id === undefined) {
-    const [entry] = (await describe(host, queue, partition, { offsets: [offset] })).jobs;
-    return entry === undefined ? null : jobOf(entry, partition);
-  }
-  idBytesOf(host, id);
-  const delayed = (await host.hasDelays(queue.topic))
-    ? await lookUpDelayedJob(host, queue.topic, id)
-    : null;
-  return delayed ?? (await lookUpQueuedJobs(host, queue, [id], includesRecords))[0] ?? null;
+  if (id !== undefined) return (await lookUpJobs(host, queue, [id], includesRecords))[0] ?? null;
+  const [entry] = (await describe(host, queue, partition, { offsets: [offset] })).jobs;
+  return entry === undefined ? null : jobOf(entry, partition);
 }
 
 /** Returns one page. Only a tracked queue has finished jobs. */

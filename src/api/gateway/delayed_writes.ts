@@ -9,9 +9,10 @@ import type { WriteOptions } from "./record_write.ts";
 import type { Session } from "./session.ts";
 import { writeRecords } from "./writes.ts";
 
-/** `deliverAt` is Unix ms. See `storedTimeOf`. */
+/** `deliverAt` is Unix ms. See `storedTimeOf`. With `isKept`, it is that of a record that `ifExists` has left waiting. */
 export type DelayedResult =
-  { readonly id: string; readonly deliverAt: number | null } | { readonly problem: Problem };
+  | { readonly id: string; readonly deliverAt: number | null; readonly isKept: boolean }
+  | { readonly problem: Problem };
 
 function invalid(reason: string): Problem {
   return new Problem("validation", `${reason}. Correct the request and send it again.`);
@@ -61,6 +62,8 @@ export async function writeDelayed(
   return ids.map((id, i) => {
     const problem = problems.get(i);
     const stored = { timestamp: numberAt(timestamps, i), scheduleTime };
-    return problem === undefined ? { id, deliverAt: storedTimeOf(delay, stored) } : { problem };
+    if (problem !== undefined) return { problem };
+    const isKept = !isSchedule && scheduleTime !== undefined;
+    return { id, deliverAt: storedTimeOf(delay, stored), isKept };
   });
 }

@@ -86,12 +86,13 @@ export async function sendJob(
   );
   const none = { id: id ?? null, partition: null, offset: null, deliverAt: null };
   if (timing === "delayed") {
-    const keptAt = await findKeptDueTime(host, queue, options);
+    const keptAt = await findKeptDueTime(host, queue, options, tracking);
     if (keptAt !== null) return { ...none, deliverAt: keptAt, isDuplicate: true };
     const delay = { id, delayMs, deliverAt };
     const result = elementAt(await writeDelayed(session, queue.topic, records, delay, write), 0);
     if ("problem" in result) throw result.problem;
-    return { ...none, ...result, isDuplicate: null };
+    const { isKept, ...sent } = result;
+    return { ...none, ...sent, isDuplicate: isKept || null };
   }
   const { problems, partitions, offsets } = await writeRecords(
     session,

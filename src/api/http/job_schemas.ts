@@ -58,6 +58,14 @@ export const jobProgressSchema = model("JobProgress", {
       "The job is done, but its result was too large, or newer results have displaced it.",
   }),
 });
+const jobRunSchema = model("JobRun", {
+  ...jobProgressSchema.properties,
+  offset: nullable(offsetSchema),
+  attempt: Type.Integer(),
+  error: nullable(Type.String()),
+  nextAttemptAt: nullable(timeSchema),
+  finishedAt: nullable(timeSchema),
+});
 const { key, keyBase64, value, valueBase64, headers } = recordViewSchema.properties;
 export const jobSchema = model("Job", {
   id: nullable(Type.String()),
@@ -77,6 +85,7 @@ export const jobSchema = model("Job", {
   finishedAt: nullable(timeSchema),
   deliverAt: nullable(timeSchema, "Of a delayed job."),
   isSchedule: Type.Boolean(),
+  latestRun: Type.Optional(jobRunSchema),
   hasRecord: Type.Boolean({
     description: "False if retention has deleted the job's record, or the record exceeds 1 MiB.",
   }),
@@ -90,7 +99,9 @@ export const jobSchema = model("Job", {
 const lineBreaks = /[\r\n]/g;
 
 /** Returns the fields of `jobProgressSchema`, on one line and without braces. Numbers keep their digits. */
-export function renderProgress(job: StoredJob): string {
+export function renderProgress(
+  job: Pick<StoredJob, "state" | "isResultDropped" | "progress" | "result">,
+): string {
   let text = `"state":"${job.state}","isResultDropped":${job.isResultDropped}`;
   for (const name of ["progress", "result"] as const) {
     const bytes = job[name];
@@ -99,6 +110,14 @@ export function renderProgress(job: StoredJob): string {
     text += `,"${name}":${json.replace(lineBreaks, " ")}`;
   }
   return text;
+}
+
+function renderRun(run: NonNullable<StoredJob["latestRun"]>): string {
+  const { offset, attempt, error } = run;
+  const nextAttemptAt = isoTime(run.nextAttemptAt ?? -1);
+  const finishedAt = isoTime(run.finishedAt ?? -1);
+  const fields = JSON.stringify({ offset, attempt, error, nextAttemptAt, finishedAt });
+  return `{${renderProgress(run)},${fields.slice(1)}`;
 }
 
 export function writeJob(out: JsonWriter, job: StoredJob): JsonWriter {
@@ -122,6 +141,7 @@ export function writeJob(out: JsonWriter, job: StoredJob): JsonWriter {
   out.writeText(
     `{"id":${JSON.stringify(id)},${renderProgress(job)},${JSON.stringify(fields).slice(1, -1)}`,
   );
+  if (job.latestRun !== null) out.writeText(`,"latestRun":${renderRun(job.latestRun)}`);
   const contents = { key: job.key, value: record?.value ?? null, headers: record?.headers ?? [] };
   out.select({ ...contents, offset: 0, timestamp: 0 }).writeContents({});
   out.writeAscii("}");

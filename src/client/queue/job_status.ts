@@ -1,6 +1,6 @@
 // What a lookup or a listing says about a job, with typed values.
 
-import type { JobFacts, StoredJob } from "../../admin/admin.ts";
+import type { JobFacts, RunFacts, StoredJob } from "../../admin/admin.ts";
 import { resultBytesMax } from "../../contracts/log/jobs.ts";
 import { textOf } from "../../wire/delayed_records.ts";
 import { headersAsText } from "../consumer/attempt.ts";
@@ -16,6 +16,10 @@ export interface JobStatus<T, Result = unknown> extends JobFacts {
   /** What the handler of a running job has reported last. */
   readonly progress: unknown;
   readonly result: Result | undefined;
+  /** Of a schedule that `lookUp` has found: its unfinished run, or else the latest outcome of its ID. */
+  readonly latestRun:
+    | (RunFacts & { readonly progress: unknown; readonly result: Result | undefined })
+    | null;
 }
 
 /**
@@ -51,18 +55,22 @@ async function decodeOrSkip(codec: ValueCodec, record: StoredJob["record"]): Pro
 }
 
 export async function statusOf<T, Result>(
-  { key, record, progress, result, droppedResultBytes: _, ...facts }: StoredJob,
+  { key, record, progress, result, latestRun, droppedResultBytes: _, ...facts }: StoredJob,
   valueCodec: ValueCodec,
   resultCodec: ValueCodec | null,
 ): Promise<JobStatus<T, Result>> {
   const recordOf = (value: Uint8Array | null) => value && { value, headers: [] };
+  const decode = async (of: Pick<StoredJob, "progress" | "result">) => ({
+    progress: await decodeOrSkip(json, recordOf(of.progress)),
+    result: (await decodeOrSkip(resultCodec ?? json, recordOf(of.result))) as Result, // proof: only a schema checks it
+  });
   return {
     ...facts,
     key: key && textOf(key),
     value: (await decodeOrSkip(valueCodec, record)) as T, // proof: as for a handler, only a schema checks it
     headers: headersAsText(record?.headers ?? []),
-    progress: await decodeOrSkip(json, recordOf(progress)),
-    result: (await decodeOrSkip(resultCodec ?? json, recordOf(result))) as Result, // proof: likewise
+    ...(await decode({ progress, result })),
+    latestRun: latestRun && { ...latestRun, ...(await decode(latestRun)) },
   };
 }
 

@@ -179,10 +179,12 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     const { id, delayMs, deliverAt, ifExists } = options;
     const timing = (delayMs ?? deliverAt) === undefined ? "now" : "delayed";
     const { host, queue } = this.#jobs;
-    const sent = await this.#sendJob("send", options, timing, async (rest) => {
-      if (timing === "now" || id === undefined || (ifExists ?? "replace") === "replace")
+    const sent = await this.#sendJob("send", options, timing, async (rest, tracking) => {
+      const mayBeKept = timing === "delayed" && (ifExists ?? "replace") !== "replace";
+      // Without a wait, sends keep their order.
+      if (!mayBeKept || id === undefined || tracking?.ordersDelays)
         return this.sendChecked(value, rest);
-      const keptAt = await admin.findKeptDueTime(host, queue, options);
+      const keptAt = await admin.findKeptDueTime(host, queue, options, tracking ?? null);
       return keptAt === null ? this.sendChecked(value, rest) : { id, deliverAt: keptAt };
     });
     if (id === undefined || !("offset" in sent)) return sent;
@@ -213,7 +215,10 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     call: string,
     given: AnySendOptions,
     timing: admin.JobTiming,
-    send: (options: SendOptions & AnyDelayOptions) => Promise<Sent>,
+    send: (
+      options: SendOptions & AnyDelayOptions,
+      tracking?: admin.Tracking | null,
+    ) => Promise<Sent>,
   ): Promise<Sent> {
     const passed = given.headers ? copyHeaders(headersOf(given.headers), "anotherJob") : null;
     const options = passed === null ? given : { ...given, headers: passed };
@@ -225,7 +230,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
       if (error !== null) return Promise.reject(new UsageError(`${call}: ${error}`));
       const headers = [...(passed ?? []), ...admin.jobHeadersOf(options, timing)];
       const id = timing === "now" ? undefined : options.id;
-      return send({ ...withoutJobOptions(options), id, headers });
+      return send({ ...withoutJobOptions(options), id, headers }, tracking);
     });
     return sent.catch(explainUnknownTopic);
   }

@@ -50,6 +50,11 @@ export const DelayHeader = {
   armed: "pyralog-armed",
   /** The node adds it to a record that it moves within the delay topic: the offset at which it was sent. */
   order: "pyralog-order",
+  /**
+   * The node adds it to a single record whose topic has a tracked queue, and delivers it: the record is older
+   * than the jobs from this place in the topic on (ADR 400).
+   */
+  after: "pyralog-after",
   /** Only in the delivered record. */
   id: "pyralog-id",
 } as const;

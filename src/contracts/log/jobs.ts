@@ -81,6 +81,8 @@ export const TrackedPageKind = {
   outcomes: 3,
   dropped: 16,
   skipped: 17,
+  cancels: 20,
+  postponement: 21,
 } as const;
 
 /** Null for a page of backoffs, and for a removed page. */

@@ -1,6 +1,7 @@
 // The vocabulary of share groups (KIP-932) that nodes and clients have in common.
 
 import { assert } from "../../base/assert.ts";
+import type { TopicId } from "../../base/ids.ts";
 import { countUnused, gapsWithin, noGaps, type OffsetGaps } from "../operations/offset_gaps.ts";
 
 /** `gap` is for an acquired offset that has no record. */
@@ -109,7 +110,21 @@ export interface DeliveryState {
     readonly decidedOffset: number;
     /** The state has every canceled job and duplicate from this offset on. -1 below feature level 11. */
     readonly droppedFrom: number;
+    /** Null unless the topic has a delay topic. It needs feature level 11. */
+    readonly order: StoredOrder | null;
   } | null;
+}
+
+/** What a tracked queue stores for the one order of its delayed and queued jobs (ADR 400). */
+export interface StoredOrder {
+  readonly delayTopicId: TopicId;
+  /** The jobs below this offset were not checked against that topic. */
+  readonly checksFrom: number;
+  /** The delay leader's last sync, which fences the earlier ones, and its response. */
+  readonly epoch: number;
+  readonly request: number;
+  readonly place: number;
+  readonly decidedTo: number;
 }
 
 /** The state of a group that is ordered by key (ADR 232). */
@@ -282,6 +297,12 @@ export function truncateState<S extends DeliveryState>(state: S, end: number): S
   const tracked = state.tracked && {
     ...state.tracked,
     decidedOffset: Math.min(state.tracked.decidedOffset, end),
+    order: state.tracked.order && {
+      ...state.tracked.order,
+      checksFrom: Math.min(state.tracked.order.checksFrom, end),
+      place: Math.min(state.tracked.order.place, end),
+      decidedTo: Math.min(state.tracked.order.decidedTo, end),
+    },
   };
   const startOffset = Math.min(state.startOffset, end);
   return { ...state, startOffset, runs, locks, ordered, tracked };

@@ -1,7 +1,7 @@
 // The checks of a batch that a client sends to a delay topic. A record must be rejected now if its target
 // would reject it, because its sender is long gone when it is due.
 
-import { viewOf } from "../../base/arrays.ts";
+import { noBytes, viewOf } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
 import { Attribute, type BatchRejection, Codec } from "../../contracts/log/batch_summary.ts";
@@ -25,9 +25,16 @@ import {
 } from "../../wire/batch.ts";
 import { armedHeaders, textOf, type Unwrapped, unwrap } from "../../wire/delayed_records.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
-import { BatchBuilder, type NewRecord, recordAt } from "../../wire/records.ts";
+import {
+  BatchBuilder,
+  type NewRecord,
+  type RecordHeader,
+  readPayload,
+  recordAt,
+} from "../../wire/records.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import type { DelayState } from "./delay_state.ts";
+import { type Kept, placeholderOf, yieldsToWaiting } from "./kept_records.ts";
 import { idText } from "./open_transactions.ts";
 import { type DeclarationScope, declare, type Schedule } from "./schedules.ts";
 
@@ -51,6 +58,10 @@ export interface AdmissionScope extends DeclarationScope {
   readonly storableBytes: number;
   /** Why `stamp` may be far ahead of the true time, or null. */
   readonly clockProblem: string | null;
+  /** Whether `pyralog-if-exists` applies between two waiting records. It needs feature level 11. */
+  readonly keepsWaiting: boolean;
+  /** The header that each single record gets, if the target has a tracked queue. */
+  readonly place: RecordHeader | null;
 }
 
 function rejection(code: number, message: string, batchIndex: number): BatchRejection {
@@ -67,6 +78,7 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
     );
   const records = batch.subarray(batchHeaderBytes);
   const schedules = new BatchSchedules(scope.state);
+  const waiting = new BatchWaiting(scope.state, batch);
   const stored: NewRecord[] = [];
   let isChanged = false;
   let addedBytes = 0;
@@ -83,7 +95,6 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
       continue;
     }
     const size = cursor.end - cursor.payloadStart;
-    addedBytes += size;
     const { schedule } = record;
     if (stepBytesOf(size, id.length, schedule !== null) > scope.batchBytesMax) {
       const message = describeOversized(schedule !== null, scope.batchBytesMax);
@@ -96,15 +107,66 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
     }
     const timing = timingOf(scope, schedules, id, record);
     if (typeof timing === "string") return rejection(ErrorCode.INVALID_RECORD, timing, index);
-    if (timing === null) continue;
-    stored[index] = { ...sent, headers: armedHeaders(sent.headers, timing.due, timing.arming) };
-    isChanged = true;
+    const yields = scope.keepsWaiting && schedule === null && yieldsToWaiting(record.headers);
+    const kept = yields ? waiting.find(id, stored) : null;
+    const place = schedule === null ? scope.place : null;
+    stored[index] = kept === null ? withHeaders(sent, timing, place) : placeholderOf(kept);
+    if (kept === null) addedBytes += size;
+    isChanged ||= stored[index] !== sent;
   }
   if (!isChanged) return { batch, addedBytes };
   const timed = rebuild(scope, batch, stored);
   if (timed.length <= scope.storableBytes) return { batch: timed, addedBytes };
   const message = `with their due times, the records exceed ${scope.storableBytes} bytes, the most that the node stores; send smaller batches`;
   return { code: ErrorCode.MESSAGE_TOO_LARGE, message };
+}
+
+type Timed = { readonly due: number; readonly arming: Arming | null };
+
+/** Returns `sent` if it needs no change. A sender's own place could be that of another record. */
+function withHeaders(
+  sent: Required<NewRecord>,
+  timing: Timed | null,
+  place: RecordHeader | null,
+): NewRecord {
+  const isPlace = ({ key }: RecordHeader): boolean => key === DelayHeader.after;
+  const own = sent.headers.some(isPlace) ? sent.headers.filter((h) => !isPlace(h)) : sent.headers;
+  const timed = timing === null ? own : armedHeaders(own, timing.due, timing.arming);
+  const headers = place === null ? timed : [...timed, place];
+  return headers === sent.headers ? sent : { ...sent, headers };
+}
+
+/** The waiting records as they are after the earlier records of a batch, and of its transaction. */
+class BatchWaiting {
+  readonly #state: DelayState;
+  readonly #producerId: number;
+  /** By `idText`, the last of the batch's first `#indexedCount` records. */
+  readonly #earlier = new Map<string, NewRecord>();
+  #indexedCount = 0;
+
+  constructor(state: DelayState, batch: Uint8Array) {
+    this.#state = state;
+    this.#producerId = batchProducerId(viewOf(batch), 0);
+  }
+
+  /** `stored` ends with the record that has this ID. */
+  find(id: Uint8Array, stored: readonly NewRecord[]): Kept | null {
+    const { ids, window, transactions } = this.#state;
+    for (const record of stored.slice(this.#indexedCount, -1))
+      this.#earlier.set(idText(record.key ?? noBytes), record);
+    this.#indexedCount = stored.length - 1;
+    const text = idText(id);
+    const own = this.#earlier.get(text) ?? transactions.lastOf(this.#producerId, text);
+    if (own !== undefined) return own.value === null ? null : { due: dueOf(own) };
+    const offset = ids.select(id);
+    if (offset < 0) return null;
+    const payload = window.payloadAt(offset);
+    return payload === undefined ? { offset } : { due: dueOf(readPayload(payload)) };
+  }
+}
+
+function dueOf(record: Pick<NewRecord, "headers">): number {
+  return unwrap(record).deliverAt ?? -1;
 }
 
 type Declared = Omit<Schedule, "id">;
@@ -138,7 +200,7 @@ function timingOf(
   schedules: BatchSchedules,
   id: Uint8Array,
   record: Unwrapped,
-): { readonly due: number; readonly arming: Arming | null } | null | string {
+): Timed | null | string {
   const { schedule: rule, delayMs } = record;
   const existing = schedules.get(id);
   if (delayMs !== null && scope.stamp + delayMs > deliverAtMax)

@@ -36,6 +36,8 @@ export interface SharedDelays {
   readonly ticked: Signal;
   /** Counts the running listings. */
   readonly listings: Budget;
+  /** Gives the partition ticks again. */
+  wake(slot: Slot): void;
 }
 
 export class DelayLog {

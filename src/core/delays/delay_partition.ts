@@ -9,19 +9,18 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { run, type Steps } from "../../base/steps.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
 import { batchBaseOffset, batchesOf } from "../../wire/batch.ts";
-import { buildBatch } from "../../wire/records.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import { logPartition } from "../partition/partition.ts";
-import { cancelHeader } from "./cancel_results.ts";
 import { Checkpoints, findLoadStart } from "./checkpoints.ts";
-import { type DelayHost, whenEndCommitted } from "./delay_host.ts";
+import type { DelayHost } from "./delay_host.ts";
 import type { DelayLog, SharedDelays } from "./delay_log.ts";
 import type { Account } from "./delay_memory.ts";
 import { DelayState } from "./delay_state.ts";
 import { Deliveries } from "./deliveries.ts";
 import { findWaiting, type Found, type Query } from "./listing.ts";
-import { idText } from "./open_transactions.ts";
+import { findRecords } from "./record_reads.ts";
 import { refill } from "./refill.ts";
+import { Rounds } from "./rounds.ts";
 import { dueByClock, ScheduleCorrections } from "./schedule_corrections.ts";
 import type { Schedule } from "./schedules.ts";
 import { StepBuilder } from "./step.ts";
@@ -43,6 +42,7 @@ export class DelayPartition {
   readonly log: DelayLog;
   readonly state: DelayState;
   readonly deliveries: Deliveries;
+  readonly rounds: Rounds;
   /** The last send that was rejected for a limit. `at` is monotonic ms. */
   rejection: { readonly at: number; readonly reason: { message: string; remedy: string } } | null =
     null;
@@ -67,7 +67,14 @@ export class DelayPartition {
     const secret = Int32Array.from({ length: 4 }, () => host.random.uint32());
     this.state = new DelayState(secret, shared.limits.pageBytes);
     this.deliveries = new Deliveries(host, this.state.outbox, () => this.#advance());
-    this.#steps = new StepBuilder(this.state, host.random);
+    this.rounds = new Rounds({
+      log,
+      state: this.state,
+      deliveries: this.deliveries,
+      run: (steps, done) => this.run(steps, done),
+      advance: () => this.#advance(),
+    });
+    this.#steps = new StepBuilder(this.state, this.rounds, host.random);
     this.#checkpoints = new Checkpoints(log, this.state);
     this.#corrections = new ScheduleCorrections(log, this.state);
     this.#account = shared.memory.open();
@@ -91,6 +98,7 @@ export class DelayPartition {
     const { log } = this;
     log.isDropped = true;
     this.deliveries.stop();
+    this.rounds.stop();
     this.#shared.memory.close(this.#account);
     this.#shared.memory.returnRun(log);
     this.#host.partitions.cleaner.paused.delete(log.slot);
@@ -109,6 +117,7 @@ export class DelayPartition {
 
   onAppend(batch: Uint8Array, base: number): void {
     if (this.#backlog !== null) return void this.#backlog.push([new Uint8Array(batch), base]);
+    this.rounds.onAppend(batch);
     this.state.apply(batch, base);
     this.#trim();
   }
@@ -147,6 +156,7 @@ export class DelayPartition {
     const { now, wall } = this.#host;
     const { window, outbox } = this.state;
     this.#steps.firingsLeft = firingsPerTick;
+    if (this.isLoaded && this.log.isCurrent) this.rounds.tick();
     this.#advance(true);
     if (now < this.#maintainAt || !this.isLoaded || !this.log.isCurrent) return 0;
     this.#maintainAt = now + this.#shared.limits.maintenanceMs;
@@ -157,7 +167,9 @@ export class DelayPartition {
     if (!this.#running.has("checkpoint") && this.#checkpoints.isDue)
       this.#startJob("checkpoint", this.#checkpoints.write());
     const workCount = outbox.recordCount + this.deliveries.delivered.length + this.#running.size;
-    return workCount > 0 ? 0 : Math.min(sleepMsMax, window.nextDue - wall - wakeAheadMs);
+    return workCount > 0 || this.rounds.isBusy
+      ? 0
+      : Math.min(sleepMsMax, window.nextDue - wall - wakeAheadMs);
   }
 
   /** Does whatever is possible now. Only a tick writes a step that has nothing but outbox tombstones. */
@@ -186,14 +198,16 @@ export class DelayPartition {
 
   #appendSteps(target: Topic, isTick: boolean): void {
     const { partitions, effects } = this.#host;
-    const { state, log } = this;
+    const { state, log, rounds } = this;
     const { time } = partitions.clock;
     const { delivered } = this.deliveries;
     while (time > 0 && this.#stepsInFlight < stepsInFlightMax) {
       // A pause lets the outbox drain, so that a mirror finds every record in exactly one topic.
+      const next = target.configs.isDelayPaused ? undefined : state.window.peek(time);
+      if (next !== undefined && next.offset >= rounds.firingEnd) rounds.start();
       const takesRecords =
-        !target.configs.isDelayPaused &&
-        state.window.peek(time) !== undefined &&
+        next !== undefined &&
+        next.offset < rounds.firingEnd &&
         state.outbox.memoryBytes < this.#windowBytes / 2;
       if (!takesRecords && !(isTick && delivered.length > 0)) return;
       const bytesMax = Math.min(this.#shared.limits.stepBytes, log.batchBytesMax);
@@ -211,57 +225,12 @@ export class DelayPartition {
     }
   }
 
-  /**
-   * `done` gets for each ID whether a record was waiting, or an error code. The log orders steps and cancels,
-   * so only one of them ends a record. The commit also proves that this node is the leader.
-   */
-  cancel(
-    ids: readonly Uint8Array[],
-    token: string,
-    owner: string,
-    done: (results: boolean[] | number) => void,
-  ): void {
-    const { partitions, budgets, wall: timestamp } = this.#host;
-    const { log, state } = this;
-    if (log.topic.isMirrored) return done(ErrorCode.POLICY_VIOLATION);
-    const known = state.cancels.of(token);
-    const isRetry = known?.length === ids.length;
-    const results = isRetry ? known : ids.map((id) => this.#isCancelable(id));
-    if (!isRetry) {
-      const headers = [cancelHeader(token, results)];
-      const batch = buildBatch(
-        ids.map((key, i) => ({ key, value: null, timestamp, headers: i === 0 ? headers : [] })),
-      );
-      const code = partitions.checkAppend(log.slot, batch.length);
-      if (code !== ErrorCode.NONE) return done(code);
-      if (budgets.replication.isExhausted(owner)) return done(ErrorCode.NOT_ENOUGH_REPLICAS);
-      log.append(batch, owner);
-    }
-    whenEndCommitted(this.#host, log.slot, (code) =>
-      done(code === ErrorCode.NONE ? results : code),
-    );
-  }
-
-  /** A tombstone also ends the record of an open transaction. */
-  #isCancelable(id: Uint8Array): boolean {
-    const { ids, transactions } = this.state;
-    return ids.select(id) >= 0 || (!transactions.isEmpty && transactions.hasRecord(idText(id)));
-  }
-
   /** Returns the key, value and headers of the ID's waiting record, or null. */
   *find(id: Uint8Array): Steps<{ readonly payload: Uint8Array } | null> {
-    const { log, state } = this;
-    for (;;) {
-      const at = state.ids.select(id);
-      if (at < 0) return null;
-      const payload = state.window.payloadAt(at);
-      if (payload !== undefined) return { payload };
-      // The limit of a read must be the end of a batch.
-      const { records } = yield* log.read(at, this.#host.partitions.endOf(log.slot), 1);
-      // It may have been replaced, and then compacted away.
-      if (state.ids.select(id) === at)
-        return state.waitingIn([...batchesOf(records)], ({ offset }) => offset === at)[0] ?? null;
-    }
+    const [found = null] = (yield* findRecords(this.log, this.state, [id], (payload) => ({
+      payload,
+    }))).values();
+    return found;
   }
 
   /** Like `run`. Each listing holds its result in memory, so only a few run at a time. */

@@ -7,26 +7,31 @@
 //   checkpoints.ts       bounds what a new leader loads
 //   step.ts              moves due records to the outbox, in one batch of the delay partition
 //   deliveries.ts        appends the outbox to the target, without duplicates
+//   rounds.ts            orders the writes of clients with the jobs of a tracked queue (ADR 400)
+//   queue_requests.ts    serves the leader of that queue
 //   delay_partition.ts   loads a partition, and drives the above
 //   delay_memory.ts      what the partitions of a node may use
-//   requests.ts          what the Kafka API extensions share, with listing.ts
+//   requests.ts          what the Kafka API extensions share, with listing.ts and cancels.ts
 //
 // Invariants: no record is appended to its target before a majority of the clocks has reached its due
 // time; a committed record that is neither replaced nor canceled is appended exactly once; a record whose
 // cancel has returned true is never appended.
 
+import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { Deadlines } from "../../base/deadlines.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
-import { Signal } from "../../base/steps.ts";
+import { Signal, type Steps } from "../../base/steps.ts";
 import type { BatchRejection } from "../../contracts/log/batch_summary.ts";
 import {
   allDelaysPausedConfig,
   delayBytesMaxConfig,
   delayPausedConfig,
 } from "../../contracts/log/delays.ts";
+import { release11Level } from "../../contracts/operations/features.ts";
 import { Budget } from "../../limits/budget.ts";
+import { batchRecordsCount } from "../../wire/batch.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import {
   type ClientAppend,
@@ -34,6 +39,7 @@ import {
   type MessageHandlers,
   type PartitionFeature,
   type Partitions,
+  serveLeaderCall,
 } from "../partition/partition.ts";
 import { admitBatch, scheduleTimesOf } from "./admission.ts";
 import type { DelayHost } from "./delay_host.ts";
@@ -41,10 +47,18 @@ import { defaultLimits, DelayLog, type SharedDelays } from "./delay_log.ts";
 import { DelayMemory } from "./delay_memory.ts";
 import { DelayPartition } from "./delay_partition.ts";
 import { appendDue } from "./deliveries.ts";
+import {
+  keptTimesOf,
+  mayHavePlaceholders,
+  placeholdersIn,
+  readPlaceholders,
+} from "./kept_records.ts";
+import { serveQueue } from "./queue_requests.ts";
 import { plural } from "../../text/plural.ts";
 
 export type { Schedule } from "./schedules.ts";
 export type { Found } from "./listing.ts";
+export { type CanceledByKey, cancelByIds, cancelByKey } from "./cancels.ts";
 export { confirm, serveDelays } from "./requests.ts";
 
 export interface DelayStatus {
@@ -86,6 +100,10 @@ export class Delays implements PartitionFeature, SharedDelays {
   readonly messages: MessageHandlers = {
     "due-batches": (from, message) =>
       this.#host.partitions.peers.requests.serve(from, message, appendDue(this.#host, message)),
+    "delay-request": (from, envelope) =>
+      serveLeaderCall(this.#host, from, envelope, (message) =>
+        serveQueue(this.#host, this, envelope.slot, message),
+      ),
   };
   limits = defaultLimits;
   readonly memory: DelayMemory;
@@ -103,6 +121,8 @@ export class Delays implements PartitionFeature, SharedDelays {
   readonly #alarms = new Deadlines<DelayPartition>();
   /** The cluster's time minus the monotonic time, for which the alarms were set. */
   #wallBase = 0;
+  /** Of the metadata at the last tick. */
+  #imageIndex = -1;
   /** In monotonic ms, when the next warning is allowed. */
   #warnAt = 0;
 
@@ -140,6 +160,11 @@ export class Delays implements PartitionFeature, SharedDelays {
     partition.onAppend(batch, base);
   }
 
+  wake(slot: Slot): void {
+    const partition = this.led.get(slot);
+    if (partition !== undefined) this.#wake(partition);
+  }
+
   #wake(partition: DelayPartition): void {
     this.#alarms.cancel(partition);
     this.#awake.add(partition);
@@ -149,7 +174,7 @@ export class Delays implements PartitionFeature, SharedDelays {
     this.isBusy = false;
     // The requests of a former leader end with a tick.
     if (this.led.size + this.timeouts.size + this.listings.used === 0) return;
-    const { now, wall, partitions } = this.#host;
+    const { now, wall, partitions, image } = this.#host;
     this.listings.grantWaiting();
     this.ticked.notify();
     this.timeouts.advance(now, timeOut);
@@ -157,6 +182,10 @@ export class Delays implements PartitionFeature, SharedDelays {
     if (Math.abs(wall - now - this.#wallBase) > alarmErrorMsMax) {
       this.#wallBase = wall - now;
       for (const partition of this.led.values()) this.#wake(partition);
+    }
+    if (this.#imageIndex !== image.index) {
+      this.#imageIndex = image.index;
+      for (const each of this.led.values()) if (each.rounds.needsFirstSync) this.#wake(each);
     }
     this.memory.tick();
     for (const partition of this.#awake) {
@@ -176,7 +205,10 @@ export class Delays implements PartitionFeature, SharedDelays {
     if (partition?.isLoaded !== true || clock.time === 0)
       return { code: ErrorCode.NOT_LEADER_OR_FOLLOWER, message: "the waiting records are loading" };
     if (partition.log.topic.isMirrored) return batch;
-    const { state } = partition;
+    const { state, rounds } = partition;
+    const { place } = rounds;
+    if (place === null && rounds.link !== null)
+      return { code: ErrorCode.NOT_LEADER_OR_FOLLOWER, message: "the topic's queue has changed" };
     const { target, targetName: name, batchBytesMax } = partition.log;
     const refuse = (message: string) => ({ code: ErrorCode.POLICY_VIOLATION, message });
     if (target === undefined) return refuse(`topic ${name} does not exist`);
@@ -187,7 +219,8 @@ export class Delays implements PartitionFeature, SharedDelays {
     const stamp = clock.catchUp(effects.clockLagMs());
     const storableBytes = this.#host.image.configs.storableBatchBytes;
     const scope = { effects, state, target, batchBytesMax, storableBytes, stamp };
-    const admitted = admitBatch({ ...scope, clockProblem }, batch);
+    const keepsWaiting = this.#host.image.featureLevel >= release11Level;
+    const admitted = admitBatch({ ...scope, clockProblem, keepsWaiting, place }, batch);
     if ("code" in admitted) return admitted;
     const problem = this.#checkLimits(
       partition,
@@ -227,10 +260,30 @@ export class Delays implements PartitionFeature, SharedDelays {
     return `${message}; ${remedy}`;
   }
 
-  /** For the response to a Produce request. It does not cover the writes of an open transaction. */
-  timesOf(slot: Slot, batch: Uint8Array): number[] | null {
+  /**
+   * For the response to a Produce request: for each record, the due time of its ID's schedule or of the record
+   * that it has left waiting, or -1. `retriedBase` is null if `batch` is the stored one. Schedules of an open
+   * transaction are not covered. `done` is usually called at once.
+   */
+  findTimes(
+    slot: Slot,
+    batch: Uint8Array,
+    retriedBase: number | null,
+    done: (times: number[] | null) => void,
+  ): void {
     const partition = this.led.get(slot);
-    return partition?.isLoaded === true ? scheduleTimesOf(partition.state, batch) : null;
+    if (partition?.isLoaded !== true || partition.log.topic.isMirrored) return done(null);
+    const { log, state } = partition;
+    const scheduleTimes = scheduleTimesOf(state, batch);
+    const length = batchRecordsCount(viewOf(batch), 0);
+    const stored = retriedBase === null ? placeholdersIn(batch) : null;
+    if (stored ? stored.size === 0 : !mayHavePlaceholders(batch)) return done(scheduleTimes);
+    function* steps(): Steps<number[]> {
+      const placeholders = stored ?? (yield* readPlaceholders(log, retriedBase ?? 0));
+      const kept = yield* keptTimesOf(log, placeholders);
+      return Array.from({ length }, (_, i) => kept.get(i) ?? scheduleTimes?.[i] ?? -1);
+    }
+    partition.run(steps(), done);
   }
 
   statuses(): DelayStatus[] {
@@ -250,6 +303,7 @@ export class Delays implements PartitionFeature, SharedDelays {
     const problem =
       partition.log.failure ??
       deliveries.problemOf(targetName) ??
+      partition.rounds.problem ??
       (target === undefined ? `topic ${targetName} does not exist` : null) ??
       (target?.configs.areAllDelaysPaused
         ? `the cluster's ${allDelaysPausedConfig} is true`

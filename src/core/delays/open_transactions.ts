@@ -7,6 +7,9 @@
 // 2. Another producer writes or cancels x at offset 11.
 // 3. The transaction commits at offset 12. Its record is already replaced.
 
+import { batchHeaderBytes, RecordCursor } from "../../wire/batch.ts";
+import { type NewRecord, recordAt } from "../../wire/records.ts";
+
 /** Of a record in `#offsets`, besides its bytes in the batch. */
 const recordOverheadBytes = 200;
 
@@ -54,6 +57,24 @@ export class OpenTransactions {
   /** Whether the last of them would wait after its commit. */
   hasRecord(id: string): boolean {
     return [...(this.#offsets.get(id)?.values() ?? [])].at(-1) === true;
+  }
+
+  /** Infinity if the producer has no open transaction. */
+  firstOffsetOf(producerId: number): number {
+    return this.#batches.get(producerId)?.[0]?.base ?? Infinity;
+  }
+
+  /** The last record of the ID that counts once this producer's transaction commits. */
+  lastOf(producerId: number, id: string): NewRecord | undefined {
+    const offsets = [...(this.#offsets.get(id)?.keys() ?? [])];
+    for (const offset of offsets.reverse()) {
+      const open = this.#batches.get(producerId)?.findLast(({ base }) => base <= offset);
+      if (open === undefined || offset >= open.base + open.ids.length) continue;
+      const records = open.batch.subarray(batchHeaderBytes);
+      for (const cursor = new RecordCursor(open.batch, records); cursor.next();)
+        if (open.base + cursor.offsetDelta === offset) return recordAt(cursor, records);
+    }
+    return undefined;
   }
 
   isCurrent(id: string, offset: number): boolean {

@@ -9,13 +9,15 @@ import { type DelayHost, whenEndCommitted } from "./delay_host.ts";
 import type { DelayPartition } from "./delay_partition.ts";
 
 /** Takes a result or an error code. */
-type Done<T> = (result: T | number) => void;
+export type Done<T> = (result: T | number) => void;
 
 /** The part of `Delays` that requests use. */
-interface LedDelays {
+export interface LedDelays {
   readonly led: ReadonlyMap<Slot, DelayPartition>;
   readonly timeouts: Deadlines<(code: number) => void>;
 }
+
+type Work<T> = (partition: DelayPartition, done: Done<T>, isPending: () => boolean) => void;
 
 /**
  * Responds with the result of `work` on the topic's loaded delay partition. After an error, and for a
@@ -24,27 +26,37 @@ interface LedDelays {
 export function serveDelays<T extends object | null>(
   host: DelayHost & { readonly delays: LedDelays },
   { topic, empty }: { readonly topic: string; readonly empty: T },
-  work: (partition: DelayPartition, done: Done<T>, isPending: () => boolean) => void,
+  work: Work<T>,
   respond: (errorCode: number, result: T) => void,
 ): void {
   const { image } = host;
-  const { timeouts } = host.delays;
+  const done: Done<T> = (result) =>
+    typeof result === "number" ? respond(result, empty) : respond(ErrorCode.NONE, result);
+  const slotOf = () => image.topicByName(delayTopicOf(topic))?.slotOf(0);
+  const slot = slotOf();
+  if (slot !== undefined) return servePartition(host, host.delays, slot, work, done);
+  host.metadataBarrier.wait((isCurrent) => {
+    if (!isCurrent || slotOf() !== undefined) return done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    done(image.topicByName(topic) === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : empty);
+  });
+}
+
+/** Calls `respond` once, with the result of `work` or an error code. */
+export function servePartition<T extends object | null>(
+  host: DelayHost,
+  { led, timeouts }: LedDelays,
+  slot: Slot,
+  work: Work<T>,
+  respond: Done<T>,
+): void {
   let isAnswered = false;
   const done: Done<T> = (result) => {
     if (isAnswered) return;
     isAnswered = true;
     timeouts.cancel(done);
-    if (typeof result === "number") respond(result, empty);
-    else respond(ErrorCode.NONE, result);
+    respond(result);
   };
-  const slotOf = () => image.topicByName(delayTopicOf(topic))?.slotOf(0);
-  const slot = slotOf();
-  if (slot === undefined)
-    return host.metadataBarrier.wait((isCurrent) => {
-      if (!isCurrent || slotOf() !== undefined) return done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
-      done(image.topicByName(topic) === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : empty);
-    });
-  const partition = host.delays.led.get(slot);
+  const partition = led.get(slot);
   if (partition?.isLoaded !== true || !partition.log.isCurrent)
     return done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   // A leader that is cut off commits nothing, and does not learn that it has been replaced.

@@ -15,6 +15,7 @@ import type { DelayState } from "./delay_state.ts";
 import { withoutOrder } from "./moves.ts";
 import { idText } from "./open_transactions.ts";
 import { outboxKey } from "./outbox.ts";
+import type { Rounds } from "./rounds.ts";
 import { rearmed } from "./schedules.ts";
 
 const outboxTombstoneBytes = 40;
@@ -35,14 +36,16 @@ export class StepBuilder {
   /** How many more schedules may fire. The caller renews it. */
   firingsLeft = 0;
   readonly #state: DelayState;
+  readonly #rounds: Rounds;
   readonly #random: Random;
   /** By target partition. They are new in each leadership, so no sequence has to be recovered. */
   readonly #producers = new Map<number, { readonly id: number; sequence: number }>();
   /** Counts the bytes of the records without a key. Each step starts in the next partition. */
   #unkeyedBytes = 0;
 
-  constructor(state: DelayState, random: Random) {
+  constructor(state: DelayState, rounds: Rounds, random: Random) {
     this.#state = state;
+    this.#rounds = rounds;
     this.#random = random;
   }
 
@@ -72,10 +75,12 @@ export class StepBuilder {
     const state = this.#state;
     const lanes = new Map<number, { readonly due: number; readonly builder: BatchBuilder }>();
     const timestamp = time;
+    const { firingEnd } = this.#rounds;
     let bytes = step.count * outboxTombstoneBytes;
     this.#unkeyedBytes = stickyBytes * Math.ceil(this.#unkeyedBytes / stickyBytes);
     for (let next = state.window.peek(time); next !== undefined; next = state.window.peek(time)) {
       const { due, payload } = next;
+      if (next.offset >= firingEnd) break;
       const stored = readPayload(payload);
       const id = stored.key ?? payload.subarray(0, 0);
       const { key, headers, partition: chosen, schedule } = unwrap(stored);
@@ -97,6 +102,8 @@ export class StepBuilder {
       let lane = lanes.get(partition);
       if (lane === undefined) lanes.set(partition, (lane = { due, builder: new BatchBuilder() }));
       headers.push({ key: DelayHeader.id, value: id }, textHeader(DelayHeader.deliverAt, due));
+      const place = schedule === null ? this.#rounds.dueHeaderOf(stored.headers) : null;
+      if (place !== null) headers.push(place);
       lane.builder.add({ key, value: stored.value, headers, timestamp });
     }
     return lanes;

@@ -31,6 +31,13 @@ export { type Authorizer, needsOwnAcl } from "./access/authorizer.ts";
 export type { Quota } from "./access/quota_table.ts";
 export { formatHold, holdsConfig } from "../../contracts/operations/queue_holds.ts";
 export { digestOf, holdOperations } from "./configs/queue_holds.ts";
+export {
+  type DelayLink,
+  delayLinkOf,
+  formatPlace,
+  orderingGroupsOf,
+  parsePlace,
+} from "./delay_links.ts";
 export type { ShareRules } from "./configs/share_rules.ts";
 export { brokerConfigByName, brokerConfigs } from "./configs/broker_configs.ts";
 export {

@@ -112,6 +112,7 @@ export type {
   PartitionFeature,
 } from "./features.ts";
 export type { MessageOf } from "./peers/peer_messages.ts";
+export { callLeader, serveLeaderCall } from "./peers/job_order_requests.ts";
 export type { PeerChannel } from "./peers/peer_channel.ts";
 export { type PeerRequest, PeerRequests } from "./peers/peer_requests.ts";
 export type { SealWaiter } from "./deposed_appends.ts";

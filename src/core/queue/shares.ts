@@ -21,12 +21,13 @@ import { RecordCaches } from "./select/record_caches.ts";
 import { type Acknowledgment, selectorKindOf, storesLocks } from "./select/selector.ts";
 import { SuspectTurns } from "./suspect_turns.ts";
 import type { FetchDone } from "./fetch/pending_fetch.ts";
-import type { PartitionFeature } from "../partition/partition.ts";
+import { type PartitionFeature, serveLeaderCall } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declaration/declarations.ts";
 import { onLeaderCommand, onResume } from "./leader_commands.ts";
 import { JobLookups } from "./jobs/job_lookups.ts";
 import { JobRequests } from "./jobs/job_requests.ts";
+import { QueueSyncs } from "./jobs/queue_syncs.ts";
 import { findHolder, onFindHolder } from "./store/holders.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
 import { LoadedPartitions } from "./store/loaded_partitions.ts";
@@ -65,6 +66,8 @@ const stateErrors: Readonly<Record<number, string>> = {
 export class Shares implements PartitionFeature {
   readonly messages: NonNullable<PartitionFeature["messages"]> = {
     share: (from, { slot, body }) => this.#receive(from, slot, body),
+    "queue-request": (from, envelope) =>
+      serveLeaderCall(this.#host, from, envelope, (sync) => this.#syncs.serve(envelope.slot, sync)),
   };
   readonly inputs: NonNullable<PartitionFeature["inputs"]> = {
     "page-read": ({ request, batch }) => this.deadLetters.pages.complete(request, batch),
@@ -82,6 +85,7 @@ export class Shares implements PartitionFeature {
   readonly #host: ShareHost;
   readonly #oldQueues: OldQueues;
   readonly #turns: SuspectTurns;
+  readonly #syncs: QueueSyncs;
   /** The partitions that are paused or tracked. A change of their configs may let jobs start. */
   readonly #limited = new Set<LoadedPartition>();
 
@@ -97,6 +101,7 @@ export class Shares implements PartitionFeature {
     );
     this.jobs = new JobRequests(supplies, this.loaded);
     this.lookups = new JobLookups(host, this.jobs);
+    this.#syncs = new QueueSyncs(host, this.loaded);
     this.#turns = new SuspectTurns(host, this.loaded);
     this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.fetches = new ShareFetches(host, this.loaded, this.#turns);
@@ -267,6 +272,7 @@ export class Shares implements PartitionFeature {
     this.#oldQueues.tick();
     this.#turns.tick();
     this.lookups.tick();
+    this.#syncs.tick();
     if (this.jobs.isWaiting) this.jobs.tick();
   }
 

@@ -211,7 +211,14 @@ export const apiRules: Rules = {
   DeclareQueue: { ...onGroup("AlterConfigs"), isAudited: true },
   UseQueue: { requires: readQueue, changesGroup: true },
   DescribeJobs: { requires: readQueue, isRepeatable: true, usesRecords: true },
-  AlterJobs: { requires: readQueue, changesGroup: true },
+  AlterJobs: {
+    // As for CancelDelayed.
+    requires: (request) => [
+      ...readQueue(request),
+      ...(request.delayedFrom >= 0 ? [["Write", "Topic", request.topic] as const] : []),
+    ],
+    changesGroup: true,
+  },
   ConfirmJobs: { ...onTopic("Write"), isRepeatable: true },
   // Delete is sufficient too, because whoever erases a key must see that its marker has taken effect.
   DescribeErasures: { each: { Topic: "Read" }, isRepeatable: true },

@@ -47,6 +47,7 @@ import {
 } from "../produce/batch_checks.ts";
 import { extrasBytes, extrasReaderOf } from "../produce/append_extras.ts";
 import { auditErasure, hasErasureBit, validateErasure } from "../produce/erasure_checks.ts";
+import { inRound, needsRound, reportDueTimes } from "../produce/delayed_batches.ts";
 import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
 import { isGracePeriodOver } from "../produce/quorum_check.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
@@ -192,7 +193,9 @@ function planPartition(
     transactionalId === null
       ? broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, producerId >= 0)
       : broker.transactionalBatches.canAppend(slot, transactionalId, producerId, producerEpoch);
-  if (isReady) {
+  const isDelayed = topic.delayTarget !== null;
+  const awaitsQueue = isDelayed && needsRound(broker, slot);
+  if (isReady && !awaitsQueue) {
     return appendBatch(broker, pending, topic, slot, result, records, summaries, at, extras);
   }
   // A partition that becomes ready on its own sends the ID in a verification of its own.
@@ -204,7 +207,8 @@ function planPartition(
     return reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, quorumOfflineMessage);
   pending.memory.charge(copyBytes);
   // A coordinator that is unavailable must not use up the window of other writes.
-  const windowBytes = transactionalId === null ? copyBytes : 0;
+  const awaitsCoordinator = transactionalId !== null || awaitsQueue;
+  const windowBytes = awaitsCoordinator ? 0 : copyBytes;
   broker.partitions.writeWindow.add(slot, windowBytes);
   pending.hasWaited = true;
   // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
@@ -226,16 +230,23 @@ function planPartition(
     pending.reserveIfRetried(slot, result, summary, 0);
     pending.completeBatch();
   };
-  if (transactionalId === null)
-    return broker.partitions.producers.whenReady(slot, producerId >= 0, resume);
+  const isLoaded = (): boolean =>
+    broker.partitions.isOpen(slot) &&
+    (producerId < 0 || broker.partitions.producers.isLoaded(slot));
+  const onReady = (code: number): void =>
+    isDelayed && code === ErrorCode.NONE
+      ? inRound(broker, slot, batch, isLoaded, resume)
+      : resume(code);
   // The coordinator may be unavailable, which must not stop the owner's other producers.
-  pending.call.reservation?.park();
+  if (awaitsCoordinator) pending.call.reservation?.park();
+  if (transactionalId === null)
+    return broker.partitions.producers.whenReady(slot, producerId >= 0, onReady);
   const mode = pending.version >= addsPartitionSince ? "add" : "verify";
   broker.transactionalBatches.admit(
     slot,
     { transactionalId, producerId, producerEpoch, owner },
     mode,
-    resume,
+    onReady,
   );
 }
 
@@ -243,6 +254,8 @@ function planPartition(
 const waitingRequestBytes = 1024;
 
 const deferredMessage = "an earlier batch of this producer must be retried first";
+const queueUnavailableMessage =
+  'the tracked queue of the delayed records is not available; check "pyralog health"';
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
 
 /** Older clients treat coordinator errors as fatal in Produce, so they get NOT_ENOUGH_REPLICAS. */
@@ -264,6 +277,8 @@ function admissionError(
       ];
     case ErrorCode.COORDINATOR_NOT_AVAILABLE:
       return [ErrorCode.NOT_ENOUGH_REPLICAS, "the transaction coordinator is unavailable"];
+    case ErrorCode.REQUEST_TIMED_OUT:
+      return [ErrorCode.NOT_ENOUGH_REPLICAS, queueUnavailableMessage];
     case ErrorCode.INVALID_PRODUCER_EPOCH:
       return [code, "the transaction timed out, or another producer uses its transactional.id"];
     case ErrorCode.INVALID_PRODUCER_ID_MAPPING:
@@ -341,7 +356,7 @@ function appendBatch(
         if (!isCommitted && !awaitOriginal(broker, pending, slot, result, end, waiter)) return;
         result.baseOffset = outcome.baseOffset as Offset; // proof: an assigned offset
         result.logAppendTimeMs = topic.logAppendTime ? outcome.timestamp : -1;
-        if (topic.delayTarget !== null) result.scheduleTimes = broker.delays.timesOf(slot, batch);
+        if (topic.delayTarget !== null) reportDueTimes(broker, pending, slot, result, batch, true);
         result.logStartOffset = broker.partitions.logStartOf(slot);
         return;
       }
@@ -412,7 +427,7 @@ function appendBatch(
   result.baseOffset = base;
   if (hasErasureBit(summaries, at)) auditErasure(broker, pending.call, topic, result, recordCount);
   result.logAppendTimeMs = logAppendTime;
-  if (topic.delayTarget !== null) result.scheduleTimes = broker.delays.timesOf(slot, batch);
+  if (topic.delayTarget !== null) reportDueTimes(broker, pending, slot, result, batch, false);
   result.logStartOffset = broker.partitions.logStartOf(slot);
 }
 

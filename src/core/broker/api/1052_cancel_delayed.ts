@@ -10,21 +10,21 @@ import type {
 } from "../../../../proto/kafka/1052_cancel_delayed.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { serveDelays } from "../../delays/delays.ts";
+import { cancelByIds, serveDelays } from "../../delays/delays.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { cancelsPerRequestMax, validateDelayId } from "../../../contracts/log/delays.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic, token, records } = call.request;
-  const ids = records.map(({ id }) => id);
+  const ids = records.map(({ id }) => new Uint8Array(id));
   const isValid = (id: Uint8Array): boolean => validateDelayId(id) === null;
   if (ids.length === 0 || ids.length > cancelsPerRequestMax || !ids.every(isValid))
     return broker.reply(call, { errorCode: ErrorCode.INVALID_REQUEST, records: [] });
   serveDelays(
     broker,
     { topic, empty: ids.map(() => false) },
-    (partition, done) => partition.cancel(ids, token, ownerOf(call), done),
+    (partition, done) => cancelByIds(partition, ids, { token, owner: ownerOf(call) }, done),
     (errorCode, results) =>
       broker.reply(call, { errorCode, records: results.map((wasWaiting) => ({ wasWaiting })) }),
   );

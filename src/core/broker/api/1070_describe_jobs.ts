@@ -3,7 +3,7 @@
 //
 // Errors: INVALID_GROUP_ID, GROUP_ID_NOT_FOUND (a group of another type), UNKNOWN_TOPIC_OR_PARTITION,
 // NOT_LEADER_OR_FOLLOWER, INVALID_REQUEST (IDs without tracking, or too many jobs), INVALID_CONFIG (tracking
-// with several partitions), POLICY_VIOLATION (a mirror),
+// with several partitions), POLICY_VIOLATION (a mirror, or more jobs than fit in memory),
 // REQUEST_TIMED_OUT (the scan is behind, or the results topic is unavailable), KAFKA_STORAGE_ERROR, CORRUPT_MESSAGE.
 
 import type {
@@ -17,20 +17,23 @@ import { type Broker, defineHandler } from "../broker.ts";
 import { withOwnBytes } from "./job_requests.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
+/** The first version whose lookups report delayed jobs. */
+const delayedSince = 1;
+
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const request = withOwnBytes(call.request);
   const { groupId, ids, offsets } = request;
   const reply = (fields: Partial<Response>): void => {
     const { isTracked, isPaused } = broker.shares.rulesOf(groupId);
     const blank = { errorCode: ErrorCode.NONE, errorMessage: null, jobs: [], nextOffset: -1 };
-    broker.reply(call, { ...blank, isTracked, isPaused, ...fields });
+    broker.reply(call, { ...blank, isTracked, isPaused, includesDelayed: false, ...fields });
   };
   const code = checkGroupId(groupId);
   if (code !== ErrorCode.NONE) return reply(groupErrorOf(groupId, code));
   broker.shares.lookups.serve(
     call,
     request,
-    (queue) => describe(queue, request),
+    (queue) => describe(queue, request, call.version >= delayedSince),
     (result) => reply(result ?? { jobs: [...ids.map(() => -1), ...offsets].map(unknownJob) }),
   );
 }

@@ -8,7 +8,9 @@ import type {
   AlterJobsResponse as Response,
 } from "../../../../proto/kafka/1071_alter_jobs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { validateDelayId } from "../../../contracts/log/delays.ts";
 import { JobAction, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { alterJobs as alter } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -20,12 +22,13 @@ const blank: Response = {
   errorMessage: null,
   counts: [],
   nextOffset: -1,
+  nextDelayedOffset: -1,
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const delayedIds = call.request.delayedIds.map((id) => new Uint8Array(id));
   const request = { ...withOwnBytes(call.request), delayedIds };
-  const { groupId, ids, offsets, key, action } = request;
+  const { groupId, ids, offsets, key, action, token, delayedFrom } = request;
   const reply = (fields: Partial<Response>): void => broker.reply(call, { ...blank, ...fields });
   const invalid = (errorMessage: string) =>
     reply({ errorCode: ErrorCode.INVALID_REQUEST, errorMessage });
@@ -38,6 +41,13 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     return invalid("select jobs either by IDs and offsets, or by a key");
   if (delayedIds.length > jobsPerRequestMax)
     return invalid(`a request may name up to ${jobsPerRequestMax} delayed jobs`);
+  if (delayedFrom >= 0) {
+    if (action !== JobAction.cancel || offsets.length > 0 || token === noTopicId)
+      return invalid("only a cancel by IDs or by key, with a token, applies to delayed jobs");
+    const problem = key === null && ids.length === 0 ? "give an ID or a key" : null;
+    const error = problem ?? ids.map(validateDelayId).find((each) => each !== null) ?? null;
+    if (error !== null) return invalid(error);
+  }
   broker.shares.jobs.serve(
     call,
     { ...request, needsTracking: ids.length > 0 || action === JobAction.cancel },

@@ -10,7 +10,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { waitFor } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { findDuplicates, isJobsError } from "../../queue/queue.ts";
+import { findDuplicates, isJobsError, isOrdering } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
@@ -20,6 +20,7 @@ const blank: Response = {
   duplicates: [],
   isTracked: false,
   isOrdered: false,
+  ordersDelays: false,
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
@@ -30,15 +31,18 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   broker.shares.jobs.serve(
     call,
     { ...call.request, partition: 0, ids: [], needsTracking: false },
-    (queue) => waitFor<number[]>((done) => done(findDuplicates(queue, offsets))),
+    (queue) =>
+      waitFor<Pick<Response, "duplicates" | "ordersDelays">>((done) =>
+        done({ duplicates: findDuplicates(queue, offsets), ordersDelays: isOrdering(queue) }),
+      ),
     (result) => {
       if (result !== null && isJobsError(result))
         return broker.reply(call, { ...blank, ...result });
       const { isOrdered, ...rules } = broker.shares.rulesOf(groupId);
       // Without a state, the queue must be declared before it applies the options of a job.
       const isTracked = rules.isTracked && result !== null;
-      const duplicates = result ?? offsets.map(() => -1);
-      broker.reply(call, { ...blank, duplicates, isTracked, isOrdered });
+      const duplicates = offsets.map(() => -1);
+      broker.reply(call, { ...blank, duplicates, ...result, isTracked, isOrdered });
     },
   );
 }

@@ -3,6 +3,7 @@
 import { allDelaysPausedConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import type { Delays } from "../../delays/delays.ts";
+import { stalledRemedy } from "./queue_health.ts";
 
 /** Enough for a failover, or for working off a few million records that are due at once. */
 const lateMs = 30_000;
@@ -25,6 +26,13 @@ export function delayProblems(host: {
         code: "delays-late",
         message: `the delayed records of topic ${topic} are not delivered on time: ${problem || "they are due faster than this node appends them"}`,
         remedy: `fix the other problems that health reports, or unset ${pause}; no record is lost meanwhile`,
+      });
+    const { problem: cause } = partition.rounds;
+    if (cause !== null)
+      problems.push({
+        code: "queue-stalled",
+        message: `topic ${topic} accepts and delivers no delayed record, because ${cause}`,
+        remedy: stalledRemedy,
       });
     if (partition.rejection !== null && host.now < partition.rejection.at + rejectionShownMs)
       problems.push({ code: "delays-full", ...partition.rejection.reason });

@@ -4,7 +4,7 @@ import type { Slot } from "../../../base/ids.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
-import type { Shares } from "../../queue/queue.ts";
+import { describeStall, type Shares } from "../../queue/queue.ts";
 import { sampleMs, stallSamples } from "./availability.ts";
 import { nameOf } from "./cluster_health.ts";
 
@@ -13,6 +13,8 @@ interface Host extends Environment {
   readonly shares: Shares;
 }
 
+export const stalledRemedy =
+  'fix the other problems that health reports, and check "pyralog txn list"; no job is lost meanwhile';
 /** For each kind of problem. The others appear once these are solved. */
 const queuesMax = 10;
 
@@ -54,6 +56,16 @@ export function* queueProblems({
       message: `queue ${group} has more jobs waiting in ${nameOf(image, slot)} than it has memory to track, so later jobs wait whatever their priority, and lookups by ID fail`,
       remedy: "add workers, or raise server.memory_limit",
     };
+  const stalled = [...shares.loaded.all()].filter(
+    ({ state }) => now - (state?.tracked?.order.stalledSince ?? now) >= sampleMs * stallSamples,
+  );
+  for (const { group, slot, state } of stalled.slice(0, queuesMax))
+    if (state?.tracked)
+      yield {
+        code: "queue-stalled",
+        message: `queue ${truncateGroupId(group)} starts no new job of ${nameOf(image, slot)}, because ${describeStall(state.tracked)}`,
+        remedy: stalledRemedy,
+      };
   const paused = [...shares.loaded.all()].filter(
     ({ state, rules, slot }) =>
       rules.isPaused &&

@@ -235,6 +235,9 @@ const examples: readonly AnyMessage[] = [
     hasReadError: false,
     placementHash: 2 ** 32,
   },
+  { kind: "queue-request", slot, request, body: bytes },
+  { kind: "delay-request", slot, request, body: bytes },
+  { kind: "job-order-response", slot, request, body: bytes },
 ];
 
 test("peer messages: the bytes are those of the previous release", () => {

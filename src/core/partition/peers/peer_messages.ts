@@ -233,6 +233,11 @@ export const messageTables = {
   /** From the leader of a delay partition to that of its target. */
   "due-batches": { type: 60, fields: { request, batches: payload } },
   "due-appended": { type: 61, fields: { request, code: integer(-1) } },
+
+  // job_order_requests.ts: to the leader of a tracked queue, to that of its delay topic, and back.
+  "queue-request": { type: 62, fields: { request, body: payload } },
+  "delay-request": { type: 63, fields: { request, body: payload } },
+  "job-order-response": { type: 64, fields: { request, body: payload } },
 };
 
 type Tables = typeof messageTables;
@@ -264,6 +269,9 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
     "erasure-response",
     "due-batches",
     "due-appended",
+    "queue-request",
+    "delay-request",
+    "job-order-response",
   ] as const),
   ...(["chunk-request", "chunk-response", "chunk-offer", "chunk-stored"] as const),
 ]);

@@ -1,15 +1,18 @@
-// What DescribeJobs, AlterJobs and ConfirmJobs do with a queue that `JobRequests` has opened.
+// What DescribeJobs and ConfirmJobs do with a queue that `JobRequests` has opened.
 
 import type {
   DescribeJobsRequest,
   DescribeJobsResponse,
 } from "../../../../proto/kafka/1070_describe_jobs.ts";
-import type { AlterJobsRequest } from "../../../../proto/kafka/1071_alter_jobs.ts";
 import type { Steps } from "../../../base/steps.ts";
-import { JobAction, JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
+import { JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
+import { unwrap } from "../../../wire/delayed_records.ts";
+import { readPayload } from "../../../wire/records.ts";
+import { orderingGroupsOf } from "../../metadata/metadata.ts";
 import { readJobHeaders } from "../select/job_headers.ts";
 import { type JobView, jobView } from "../select/job_view.ts";
 import type { RecordPage } from "../select/record_page.ts";
+import { lookUpDelayed } from "./delayed_jobs.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";
 import { LogCursor, searchJobs } from "./job_search.ts";
 
@@ -18,6 +21,7 @@ export type Job = DescribeJobsResponse["jobs"][number] & Pick<JobView, "storedRe
 export interface Described {
   readonly jobs: readonly Job[];
   readonly nextOffset: number;
+  readonly includesDelayed?: boolean;
 }
 
 const responseBytesMax = 1024 * 1024;
@@ -44,8 +48,30 @@ function jobOf(
     timestamp: page?.timestamp ?? -1,
     deliverAt: -1,
     schedule: null,
+    runState: JobState.unknown,
     record: payload !== undefined && payload.length <= responseBytesMax ? payload.slice() : null,
   };
+}
+
+/** `payload` is the record in the delay topic. A schedule's entry describes its latest `run` too. */
+function delayedJobOf(payload: Uint8Array, run: Job, includesRecord: boolean): Job {
+  const stored = readPayload(payload);
+  const { key, deliverAt, schedule } = unwrap(stored);
+  return {
+    ...(schedule === null ? unknownJob(-1) : { ...run, runState: run.state }),
+    state: JobState.delayed,
+    id: stored.key,
+    key,
+    deliverAt: deliverAt ?? -1,
+    schedule: schedule && { ...schedule, everyMs: schedule.everyMs ?? -1 },
+    record: includesRecord ? payload : null,
+  };
+}
+
+/** Whether the queue and its topic's delayed jobs have one order, and this leader answers for both (ADR 400). */
+export function isOrdering({ supplies: { host }, loaded, tracked }: OpenedQueue): boolean {
+  const topic = host.image.slotTopic(loaded.slot);
+  return tracked !== null && orderingGroupsOf(host.image, topic).includes(loaded.group);
 }
 
 function sizeOf({ error, id, key, progress, record, result, storedResult }: Job): number {
@@ -54,11 +80,19 @@ function sizeOf({ error, id, key, progress, record, result, storedResult }: Job)
   return fields.reduce((sum, field) => sum + (field?.length ?? 0), size);
 }
 
+/** Without `knowsDelayed`, the caller looks up delayed jobs itself. */
 export function* describeJobs(
   queue: OpenedQueue,
   request: DescribeJobsRequest,
+  knowsDelayed: boolean,
 ): Steps<Described | JobsError> {
-  if (request.ids.length + request.offsets.length > 0) return yield* lookUpJobs(queue, request);
+  if (request.ids.length + request.offsets.length > 0) {
+    const includesDelayed = knowsDelayed && isOrdering(queue);
+    const delayed = includesDelayed ? yield* lookUpDelayed(queue, request.ids) : null;
+    if (delayed !== null && isJobsError(delayed)) return delayed;
+    const found = yield* lookUpJobs(delayed?.queue ?? queue, request, delayed?.payloads);
+    return isJobsError(found) ? found : { ...found, includesDelayed };
+  }
   const limit = Math.max(1, Math.min(request.limit, jobsPerRequestMax));
   const jobs: Job[] = [];
   let bytes = 0;
@@ -75,6 +109,7 @@ export function* describeJobs(
 function* lookUpJobs(
   queue: OpenedQueue,
   { ids, offsets, includesRecords }: DescribeJobsRequest,
+  delayed: readonly (Uint8Array | null)[] = ids.map(() => null),
 ): Steps<Described | JobsError> {
   const { state, tracked, loaded, supplies } = queue;
   const cursor = new LogCursor(queue);
@@ -82,15 +117,18 @@ function* lookUpJobs(
   const jobs: Job[] = [];
   let bytes = 0;
   for (const [i, known] of views.entries()) {
+    const payload = i < ids.length ? delayed[i] : null;
+    if (payload === undefined) break;
     const offset = known?.offset ?? offsets[i - ids.length] ?? -1;
-    const needsRecord = tracked === null || (includesRecords && known !== undefined);
+    const needsRecord = tracked === null || (includesRecords && known !== undefined && !payload);
     const canRead = needsRecord && cursor.logStart <= offset && offset < cursor.end;
     const page = canRead ? yield* cursor.seek(offset) : undefined;
     if (page === null || bytes >= responseBytesMax) break;
     if (page !== undefined && isJobsError(page)) return page;
     const record = page?.offset === offset ? page : null;
     const view = tracked ? known : record && state.describe(offset, record.digest, loaded.rules);
-    const job = view ? jobOf(view, record, includesRecords, supplies.host) : unknownJob(offset);
+    const queued = view ? jobOf(view, record, includesRecords, supplies.host) : unknownJob(offset);
+    const job = payload === null ? queued : delayedJobOf(payload, queued, includesRecords);
     bytes += sizeOf(job);
     jobs.push(job);
   }
@@ -116,37 +154,4 @@ export function findDuplicates({ tracked }: OpenedQueue, offsets: readonly numbe
     if (outcome !== undefined) return Number(outcome.state === JobState.duplicate);
     return tracked.isUnfinished(offset) ? 0 : -1;
   });
-}
-
-export function* alterJobs(
-  queue: OpenedQueue,
-  { action, reason, ids, offsets, key, fromOffset, delayedIds }: AlterJobsRequest,
-): Steps<{ readonly counts: number[]; readonly nextOffset: number } | JobsError> {
-  const { state, tracked, loaded, supplies } = queue;
-  const alter = (offset: number): boolean => {
-    const { now } = supplies.host;
-    loaded.markChanged();
-    if (action === JobAction.cancel) return tracked?.cancel(offset) === true;
-    const job = state.describe(offset, null, loaded.rules);
-    if (job?.state !== JobState.retrying) return false;
-    if (action === JobAction.retry) state.retry(offset, now);
-    else state.reject(offset, reason || job.error, loaded.rules, now);
-    return true;
-  };
-  for (const id of delayedIds) tracked?.markCanceled(id);
-  if (delayedIds.length > 0) loaded.markChanged();
-  if (key === null) {
-    const counts = [
-      ...ids.map((id) => tracked?.offsetsOf(id).filter(alter).length ?? 0),
-      ...offsets.map((offset) => Number(alter(offset))),
-    ];
-    return { counts, nextOffset: -1 };
-  }
-  const states = JobState.retrying | (action === JobAction.cancel ? JobState.waiting : 0);
-  let count = 0;
-  const found = yield* searchJobs(queue, { states, key, fromOffset }, ({ offset }) => {
-    count += Number(alter(offset));
-    return count < jobsPerRequestMax;
-  });
-  return isJobsError(found) ? found : { counts: [count], ...found };
 }

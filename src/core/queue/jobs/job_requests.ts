@@ -46,12 +46,17 @@ export interface OpenedQueue {
   readonly supplies: Supplies;
   /** The end of the log when the request arrived. */
   readonly end: number;
+  readonly owner: string;
+  /** Waits for the scan once more, and returns the queue with the end that the log has now. */
+  awaitScan(): Steps<OpenedQueue | JobsError>;
 }
 
 /** One pass over the outcomes or the backoffs, in the units of `WorkQueue`. */
 const requestCost = 500;
 /** A listing does not need the scan, but would show duplicates as waiting without it. */
 const listingWaitMs = 2000;
+/** Workers can make room in a full table within this time, unless the backlog is far too long. */
+const fullWaitMs = 500;
 const notLeader: JobsError = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, errorMessage: null };
 
 export function isJobsError(value: object): value is JobsError {
@@ -155,10 +160,14 @@ export class JobRequests {
     const { tracked } = state;
     const isStale = (): boolean => loaded.state !== state;
     const reader = new PageReader(supplies, loaded, owner, () => !isStale());
+    const awaitEnd = (at: number) => this.#awaitScan(loaded, target, at);
+    function* awaitScan(): Steps<OpenedQueue | JobsError> {
+      const later = host.partitions.highWatermarkOf(slot);
+      return (yield* awaitEnd(later)) ?? (isStale() ? notLeader : { ...queue, end: later });
+    }
+    const queue: OpenedQueue = { loaded, state, tracked, reader, supplies, end, owner, awaitScan };
     const result = yield* waitFor<T | JobsError>((done) =>
-      run(work({ loaded, state, tracked, reader, supplies, end }), done, () =>
-        isStale() ? notLeader : undefined,
-      ),
+      run(work(queue), done, () => (isStale() ? notLeader : undefined)),
     );
     if (loaded.isDropped) return notLeader;
     tracked?.storeScan();
@@ -173,6 +182,7 @@ export class JobRequests {
     const isByOffset = ids.length === 0 && offsets.length > 0;
     const isOptional = !needsTracking && !isByOffset;
     const needed = isByOffset ? Math.min(end, Math.max(...offsets) + 1) : end;
+    const fullDeadline = host.now + fullWaitMs;
     const deadline = host.now + (isOptional ? listingWaitMs : timeoutMs);
     for (; ; yield* this.#awaited.getOrInsertComputed(loaded, () => new Signal()).wait()) {
       loaded.advance();
@@ -186,9 +196,9 @@ export class JobRequests {
         const isBlocked =
           rules.isReadCommitted && position >= host.partitions.transactions.lastStableOf(slot);
         if (isOptional && (isBlocked || tracked.isTableFull)) return null;
-        if (tracked.isTableFull)
-          cause = "more jobs wait than fit in memory; add workers or raise server.memory_limit";
-        else if (isBlocked) cause = `an open transaction at offset ${position} holds back its jobs`;
+        if (tracked.isTableFull && host.now >= fullDeadline) return full(group);
+        if (isBlocked) cause = `an open transaction at offset ${position} holds back its jobs`;
+        else if (tracked.order.stalledSince < Infinity) cause = describeStall(tracked);
         else cause = `its leader has read its jobs only up to offset ${position} of ${needed}`;
       } else if (!needsTracking) return null;
       else if (!rules.isTracked) return untracked(group);
@@ -197,6 +207,19 @@ export class JobRequests {
       return isOptional ? null : { errorCode: ErrorCode.REQUEST_TIMED_OUT, errorMessage };
     }
   }
+}
+
+/** Why the scan waits for the leader of the delay topic. */
+export function describeStall({ order }: TrackedJobs): string {
+  return order.isBlocked
+    ? "a job waits for an open transaction that has written its ID to the delay topic"
+    : "the leader of its delayed jobs is not available";
+}
+
+/** A client does not retry this code. */
+function full(group: string): JobsError {
+  const errorMessage = `queue ${truncateGroupId(group)} cannot find a job now: more jobs wait than fit in memory; add workers or raise server.memory_limit`;
+  return { errorCode: ErrorCode.POLICY_VIOLATION, errorMessage };
 }
 
 function untracked(group: string): JobsError {

@@ -3,6 +3,7 @@
 import { freeBuffer, noBytes, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { keyedProducerIdMin, outboxProducerIdMin } from "../../../base/ids.ts";
 import type { Steps } from "../../../base/steps.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
@@ -12,6 +13,7 @@ import {
   batchEndOffset,
   batchesOf,
   batchHeaderBytes,
+  batchProducerId,
   RecordCursor,
 } from "../../../wire/batch.ts";
 import { digestOfKey, noKeyDigest } from "../../../wire/record_keys.ts";
@@ -52,6 +54,7 @@ export class RecordPage implements KeyPage {
   offset = 0;
   digest = 0;
   size = 0;
+  isDue = false;
   readonly #batches: readonly PageBatch[];
   readonly #ignored: readonly Range[];
   #batchIndex = 0;
@@ -103,7 +106,14 @@ export class RecordPage implements KeyPage {
       const header = batch.slice(0, batchHeaderBytes);
       this.#current = { cursor, base, header, records, stored };
       this.#keyLength = -1;
+      const producerId = batchProducerId(viewOf(header), 0);
+      this.isDue = outboxProducerIdMin <= producerId && producerId < keyedProducerIdMin;
     }
+  }
+
+  /** Another pass over the same records. It needs no `free`. */
+  fromStart(): RecordPage {
+    return new RecordPage(this.from, this.to, this.#batches, this.#ignored);
   }
 
   /** A backlog often has one key many times in a row, and a comparison costs much less than a digest. */

@@ -73,6 +73,8 @@ export interface SuppliedPartition {
   readonly owner: string;
   readonly rules: ShareRules;
   markChanged(): void;
+  /** Calls `done` once the changes so far are stored, or with an error if the partition is dropped. */
+  sync(done: (code: number) => void): void;
 }
 
 /** Completed by the `page-read` input. */

@@ -3,17 +3,24 @@
 
 import type { DeliveryRules } from "../attempt.ts";
 import type { JobView } from "./job_view.ts";
+import type { CancelCounts } from "./tracked/cancel_counts.ts";
+import type { IdOrder } from "./tracked/id_order.ts";
 import type { IdDigest } from "./tracked/job_options.ts";
 import type { Outcomes } from "./tracked/outcomes.ts";
 
 export interface TrackedJobs {
   /** The queue has decided on every job below this offset. */
   readonly scanOffset: number;
+  /** Like `scanOffset`, but it stays when a reset moves the queue back. */
+  readonly decidedTo: number;
   /** The IDs of the unfinished jobs below this offset are known. It is lower only after a load (rule 3). */
   readonly readOffset: number;
   /** Whether the scan has stopped, because the table has no memory to grow. */
   readonly isTableFull: boolean;
   readonly outcomes: Omit<Outcomes, "add">;
+  readonly order: IdOrder;
+  /** Changing them needs feature level 11. */
+  readonly cancelCounts: CancelCounts;
 
   /** Whether a job waits only for a worker, or for a limit of the whole queue. */
   hasNext(rules: DeliveryRules): boolean;

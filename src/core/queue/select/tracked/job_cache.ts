@@ -1,6 +1,6 @@
 // The records of a tracked queue's jobs that are likely to start soon, by offset.
 
-import type { CachedRecord } from "../cached_records.ts";
+import type { CachedRecord, KeyPage } from "../cached_records.ts";
 
 /** The objects of a cached record. */
 const overheadBytes = 200;
@@ -36,6 +36,28 @@ export class JobCache {
       }
     this.#records.set(record.offset, record);
     this.bytes += bytes;
+  }
+
+  /**
+   * Adds the queued jobs of a page that was read for its first one. If keys take turns in `laneCount` lanes, each
+   * gets an equal part of the cache. Otherwise `laneCount` is 0.
+   */
+  fill(page: KeyPage, isQueued: (offset: number) => boolean, laneCount: number): void {
+    const keyBytesMax = laneCount > 0 ? this.bytesMax / (2 * laneCount) : Infinity;
+    const keyBytes = new Map<number, number>();
+    for (
+      let room = Math.max(1, this.bytesMax / 4);
+      page.offset < page.to && room > 0;
+      page.next()
+    ) {
+      if (this.#records.has(page.offset) || !isQueued(page.offset)) continue;
+      const used = keyBytes.get(page.digest) ?? 0;
+      const bytes = JobCache.bytesOf(page.size);
+      if (used > keyBytesMax || (keyBytes.size > 0 && bytes > room)) continue;
+      keyBytes.set(page.digest, used + bytes);
+      room -= bytes;
+      this.add(page.copy());
+    }
   }
 
   delete(offset: number): void {

@@ -20,6 +20,8 @@ export interface JobOptions extends IdDigest {
   /** 0 and `none` select the queue's setting. */
   readonly attempts: number;
   readonly backoffMs: number;
+  /** It is compared with the delayed job of its ID (order rule 4). That needs feature level 11. */
+  readonly isChecked: boolean;
 }
 
 export const none = -1;
@@ -45,8 +47,9 @@ export class IdHash {
 
 /** As numbers of at least 0. */
 export function packOptions(job: JobOptions): number[] {
-  const { id, idCheck, key, priority, attempts, backoffMs } = job;
-  return [id + 1, idCheck >>> 0, key + 1, priority + 8 * attempts, backoffMs + 1];
+  const { id, idCheck, key, priority, attempts, backoffMs, isChecked } = job;
+  const marks = priority + 8 * attempts + 256 * Number(isChecked);
+  return [id + 1, idCheck >>> 0, key + 1, marks, backoffMs + 1];
 }
 
 export function unpackOptions(numbers: readonly number[], at = 0): JobOptions {
@@ -56,8 +59,9 @@ export function unpackOptions(numbers: readonly number[], at = 0): JobOptions {
     idCheck: elementAt(numbers, at + 1) | 0,
     key: elementAt(numbers, at + 2) - 1,
     priority: marks % 8,
-    attempts: marks >> 3,
+    attempts: (marks >> 3) % 32,
     backoffMs: elementAt(numbers, at + 4) - 1,
+    isChecked: marks >= 256,
   };
 }
 

@@ -11,9 +11,11 @@
 
 import { assert } from "../../../../base/assert.ts";
 import { PostponeScope } from "../../../../contracts/log/jobs.ts";
+import { type DeliveryState, RecordState } from "../../../../contracts/log/share.ts";
 import type { Attempt, InBackoff } from "../../attempt.ts";
 import type { Backoff } from "../../store/backoff_page.ts";
 import type { Backoffs } from "../../store/backoffs.ts";
+import { attemptOf } from "../selector.ts";
 import { type JobOptions, none, unpackOptions } from "./job_options.ts";
 import { type JobTable, Phase } from "./job_table.ts";
 import { type LaneRules, Lanes } from "./lanes.ts";
@@ -92,6 +94,13 @@ export class JobPlaces {
 
   get unfinishedCount(): number {
     return this.#waiting.count + this.#backoffs.size + this.#active.size;
+  }
+
+  /** Whether the job has a row, and could be the next to start. */
+  isQueued(offset: number): boolean {
+    const row = this.#lanes.table.find(offset);
+    const phase = row === none ? none : this.#lanes.table.phaseAt(row);
+    return phase === Phase.waiting || phase === Phase.due;
   }
 
   /** The jobs in backoff that have failed, or were postponed. */
@@ -173,9 +182,26 @@ export class JobPlaces {
     }
   }
 
-  /** Remembers the attempt that a waiting job had under another selector. */
-  inherit(offset: number, attempt: InBackoff): void {
-    this.#inherited.set(offset, attempt);
+  /**
+   * Takes over from another selector, whose runs may have the jobs in backoff as finished. Its jobs become
+   * waiting, and remember their attempts until they are indexed.
+   */
+  inherit({ startOffset, runs }: DeliveryState, entries: readonly Backoff[], now: number): void {
+    const attempts = this.#inherited;
+    for (const entry of entries) attempts.set(entry.offset, attemptOf(entry));
+    const offsets = [...attempts.keys()];
+    let from = startOffset;
+    for (const { length, state, count } of runs) {
+      for (let at = from; state !== RecordState.finished && at < from + length; at += 1) {
+        if (attempts.has(at)) continue;
+        offsets.push(at);
+        if (count > 0)
+          attempts.set(at, { kind: "backoff", count, wasAbandoned: false, dueAt: now });
+      }
+      from += length;
+    }
+    for (const offset of offsets.sort((a, b) => a - b))
+      this.move(offset, { kind: "waiting", options: null });
   }
 
   /** Gives a waiting job its row. Returns its inherited attempt, if it may keep that. */

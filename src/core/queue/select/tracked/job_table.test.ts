@@ -8,7 +8,7 @@ test.each([
 ])("job table: an ID whose digest differs only in %s is another ID", (_, other: IdDigest) => {
   const table = new JobTable(1);
   const first = { id: 1, idCheck: 7 };
-  const options = { key: none, priority: 3, attempts: 0, backoffMs: none };
+  const options = { key: none, priority: 3, attempts: 0, backoffMs: none, isChecked: false };
   const firstRow = table.add(10, { ...options, ...first });
   expect(table.firstOf(other)).toBe(none);
   const otherRow = table.add(11, { ...options, ...other });

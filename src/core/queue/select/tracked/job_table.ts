@@ -10,6 +10,8 @@ import { enlarge, RowIndex, RowLists } from "./rows.ts";
 export const Phase = { waiting: 0, backoff: 1, due: 2, running: 3, archiving: 4 } as const;
 
 const capacityMin = 16;
+/** In the byte of a phase. */
+const checkedBit = 128;
 
 export class JobTable {
   count = 0;
@@ -60,11 +62,11 @@ export class JobTable {
   }
 
   phaseAt(row: number): number {
-    return u8At(this.#phases, row);
+    return u8At(this.#phases, row) & ~checkedBit;
   }
 
   setPhase(row: number, phase: number): void {
-    this.#phases[row] = phase;
+    this.#phases[row] = (u8At(this.#phases, row) & checkedBit) + phase;
   }
 
   optionsAt(row: number): JobOptions {
@@ -75,6 +77,7 @@ export class JobTable {
       priority: this.priorityAt(row),
       attempts: u8At(this.#marks, row) >> 3,
       backoffMs: i32At(this.#backoffs, row),
+      isChecked: u8At(this.#phases, row) >= checkedBit,
     };
   }
 
@@ -126,7 +129,7 @@ export class JobTable {
     this.#keys[row] = job.key;
     this.#backoffs[row] = job.backoffMs;
     this.#marks[row] = job.priority + 8 * job.attempts;
-    this.#phases[row] = Phase.waiting;
+    this.#phases[row] = Phase.waiting + (job.isChecked ? checkedBit : 0);
     this.#byOffset.add(row);
     if (job.id !== none) this.#byId.append(this.firstOf(job), row);
     return row;

@@ -30,6 +30,8 @@ export interface ActiveJob {
   readonly offset: number;
   readonly options: JobOptions;
   attempt: Attempt;
+  /** A newer job of its ID has replaced it while it ran, so it is not retried. That needs feature level 11. */
+  isReplaced?: boolean;
   /** The error before this delivery, and what its worker has reported. Neither is stored. */
   readonly failure: string;
   progress: Uint8Array | null;
@@ -43,8 +45,8 @@ interface Others {
 }
 
 /**
- * A job consists of these numbers: its offset after the start offset; 16 times its deliveries, plus 8 if it
- * was abandoned, plus its `RecordState`; its index in `holders`; and its options.
+ * A job consists of these numbers: its offset after the start offset; 512 if it was replaced, plus 16 times its
+ * deliveries, plus 8 if it was abandoned, plus its `RecordState`; its index in `holders`; and its options.
  */
 export function summarize(jobs: readonly ActiveJob[], others: Others, scanOffset: number) {
   const startOffset = jobs.reduce(
@@ -55,9 +57,10 @@ export function summarize(jobs: readonly ActiveJob[], others: Others, scanOffset
   const numbers: number[] = [];
   let retried = others.retriedCount;
   let archiving = 0;
-  for (const { offset, options, attempt } of jobs) {
+  for (const { offset, options, attempt, isReplaced = false } of jobs) {
     const wasAbandoned = "wasAbandoned" in attempt && attempt.wasAbandoned;
-    const marks = 16 * attempt.count + 8 * Number(wasAbandoned) + storedStateOf(attempt);
+    const flags = 512 * Number(isReplaced) + 8 * Number(wasAbandoned);
+    const marks = flags + 16 * attempt.count + storedStateOf(attempt);
     const holder = "holder" in attempt ? holders.getOrInsert(attempt.holder, holders.size) : 0;
     numbers.push(offset - startOffset, marks, holder, ...packOptions(options));
     if (attempt.kind === "archiving") archiving += 1;
@@ -86,7 +89,8 @@ export function activeJobsOf({ keys, holders }: Summary, startOffset: number, un
     jobs.push({
       offset: startOffset + elementAt(numbers, at),
       options: unpackOptions(numbers, at + 3),
-      attempt: loadAttempt(marks % 8, marks >> 4, (marks & 8) !== 0, lock),
+      attempt: loadAttempt(marks % 8, (marks >> 4) % 32, (marks & 8) !== 0, lock),
+      isReplaced: marks >= 512,
       failure: "",
       progress: null,
     });

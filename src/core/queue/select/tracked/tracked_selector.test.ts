@@ -90,6 +90,7 @@ class Queue {
       ...tracking,
       decidedOffset,
       droppedFrom,
+      order: null,
       isLevel11: () => true,
       onMalformed() {},
       wall: () => this.now,

@@ -6,13 +6,17 @@
 import { elementAt, noBytes } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
-import { type IfExists, JobState, TrackedPageKind } from "../../../../contracts/log/jobs.ts";
+import {
+  type IfExists,
+  JobState,
+  PostponeScope,
+  TrackedPageKind,
+} from "../../../../contracts/log/jobs.ts";
 import {
   AcknowledgeType,
   coveredEnd,
   decidedEnd,
   type DeliveryState,
-  RecordState,
 } from "../../../../contracts/log/share.ts";
 import { shareLocksMax } from "../../../../limits/limits.ts";
 import {
@@ -42,8 +46,11 @@ import {
   Selector,
 } from "../selector.ts";
 import type { TrackedJobs } from "../tracked_jobs.ts";
-import { DroppedJobs } from "./dropped_jobs.ts";
+import { CancelCounts } from "./cancel_counts.ts";
+import type { Verdicts } from "./delay_checks.ts";
+import { IdOrder } from "./id_order.ts";
 import { JobCache } from "./job_cache.ts";
+import { JobEndings } from "./job_endings.ts";
 import {
   type IdDigest,
   IdHash,
@@ -57,8 +64,9 @@ import {
 import { finishedPlace, JobPlaces, rowsMin } from "./job_places.ts";
 import { Phase } from "./job_table.ts";
 import { type LaneRules, rowBytes } from "./lanes.ts";
-import { Outcomes } from "./outcomes.ts";
+import type { Outcomes } from "./outcomes.ts";
 import { Pages } from "./pages.ts";
+import { QueuePostponement } from "./queue_postponement.ts";
 import { type RateRules, RateWindow } from "./rate_window.ts";
 import { SkippedJobs } from "./skipped_jobs.ts";
 import { type ActiveJob, activeJobsOf, summarize } from "./stored_jobs.ts";
@@ -93,19 +101,21 @@ const scanSaveOffsets = 100_000;
 const rowsAheadMax = 256 * 1024;
 /** A listing by key passes at most this many other jobs without a read. */
 const searchMax = 20_000;
-const droppedStates = JobState.canceled | JobState.duplicate;
 
 export class TrackedSelector extends Selector implements TrackedJobs {
   readonly kind = "tracked";
   scanOffset: number;
   readonly cache = new JobCache();
   readonly outcomes: Outcomes;
+  readonly order: IdOrder;
+  readonly cancelCounts: CancelCounts;
   readonly #tracking: NonNullable<DeliveryState["tracked"]>;
   readonly #hash: IdHash;
   readonly #pages: Pages;
   readonly #places: JobPlaces;
   readonly #rate: RateWindow;
-  readonly #dropped: DroppedJobs;
+  readonly #endings: JobEndings;
+  readonly #postponement: QueuePostponement;
   readonly #skipped: SkippedJobs;
   readonly #isLevel11: Tracking["isLevel11"];
   readonly #onMalformed: Tracking["onMalformed"];
@@ -134,9 +144,16 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     this.#isLevel11 = isLevel11;
     this.#onMalformed = onMalformed;
     const waiting = new OffsetBits(this.#pages, TrackedPageKind.waiting, pages, startOffset, end);
-    const decided = decidedEnd(stored);
-    this.outcomes = new Outcomes(this.#pages, pages, decided, wall);
-    this.#dropped = new DroppedJobs(this.#pages, pages, tracking.droppedFrom, decided);
+    this.#endings = new JobEndings(this.#pages, pages, tracking.droppedFrom, decidedEnd(stored), {
+      table: () => this.#places.table,
+      isMemoryShort: () => this.isMemoryShort,
+      replayedFrom: () => (this.scanOffset < tracking.decidedOffset ? this.scanOffset : Infinity),
+      wall,
+    });
+    this.outcomes = this.#endings.outcomes;
+    this.order = new IdOrder(tracking.order, this, this.#endings);
+    this.cancelCounts = new CancelCounts(this.#pages, pages, wall);
+    this.#postponement = new QueuePostponement(this.#pages, pages, now, time);
     this.#skipped = new SkippedJobs(this.#pages, pages, startOffset, this.#hash, this.#addRemoved);
     this.#rate = new RateWindow(this.#pages, pages, now, time);
     this.#rate.room(rules, now);
@@ -154,36 +171,15 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       // A truncation may have lowered the scan offset.
       for (const job of activeJobsOf(summary, startOffset, now + rules.lockMs))
         if (job.offset < end) this.#place(job, rules, now);
-    } else this.#inherit(stored, inherited, now);
+    } else this.#places.inherit(stored, inherited, now);
     this.#upgrade();
     if (isLevel11()) this.#skipped.collect(pages, startOffset);
   }
 
-  /** Until feature level 11, only the outcomes say which jobs were dropped. */
   #upgrade(): void {
-    if (this.#dropped.isStarted || !this.#isLevel11()) return;
-    const offsets = this.outcomes.list(droppedStates, 0, Infinity);
-    this.#dropped.start(this.outcomes.completeFrom, offsets);
+    if (this.#endings.dropped.isStarted || !this.#isLevel11()) return;
+    this.#endings.startKeepingDropped();
     this.isDirty = true;
-  }
-
-  /** Takes over from another selector, whose runs may have the jobs in backoff as finished. */
-  #inherit({ startOffset, runs }: DeliveryState, entries: readonly Backoff[], now: number): void {
-    const attempts = new Map(entries.map((entry) => [entry.offset, attemptOf(entry)]));
-    const offsets = [...attempts.keys()];
-    let from = startOffset;
-    for (const { length, state, count } of runs) {
-      for (let at = from; state !== RecordState.finished && at < from + length; at += 1) {
-        if (attempts.has(at)) continue;
-        offsets.push(at);
-        if (count > 0)
-          attempts.set(at, { kind: "backoff", count, wasAbandoned: false, dueAt: now });
-      }
-      from += length;
-    }
-    for (const offset of offsets.sort((a, b) => a - b))
-      this.#places.move(offset, { kind: "waiting", options: null });
-    for (const [offset, attempt] of attempts) this.#places.inherit(offset, attempt);
   }
 
   override get tracked(): TrackedJobs {
@@ -191,7 +187,8 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   }
 
   get rangeCount(): number {
-    return Math.ceil((this.#places.bytes + this.#dropped.bytes + this.#skipped.bytes) / 128);
+    const bitsBytes = this.#endings.dropped.bytes + this.#skipped.bytes;
+    return Math.ceil((this.#places.bytes + bitsBytes + this.cancelCounts.bytes) / 128);
   }
 
   get canSwitch(): boolean {
@@ -199,7 +196,8 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   }
 
   override get nextDeadline(): number {
-    return Math.min(super.nextDeadline, this.#rate.nextDeadline);
+    const { endsAt } = this.#postponement;
+    return Math.min(super.nextDeadline, this.#rate.nextDeadline, endsAt, this.order.wakeAt);
   }
 
   override get pageIds(): readonly number[] {
@@ -209,6 +207,15 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   /** The jobs that could start if there were no limits, and their lanes. */
   get queued(): { readonly jobCount: number; readonly laneCount: number } {
     return this.#places.lanes;
+  }
+
+  get decidedTo(): number {
+    return Math.max(this.scanOffset, this.#tracking.decidedOffset);
+  }
+
+  /** The first offset that the next `scan` can decide on. */
+  get nextNewOffset(): number {
+    return this.readOffset === this.#skipped.firstOffset ? Infinity : this.decidedTo;
   }
 
   /** Where `scan` continues. A new leader indexes the waiting jobs before it scans further (rule 3). */
@@ -251,7 +258,11 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       runs: [],
       deadCount: this.#deadCount,
       deletedCount: this.deletedCount,
-      tracked: { ...this.#tracking, droppedFrom: this.#dropped.from },
+      tracked: {
+        ...this.#tracking,
+        droppedFrom: this.#endings.dropped.from,
+        order: this.order.stored,
+      },
     };
   }
 
@@ -269,7 +280,15 @@ export class TrackedSelector extends Selector implements TrackedJobs {
 
   override expire(rules: DeliveryRules, now: number): number {
     this.#rate.advance(now);
+    if (this.#postponement.endsAt <= now) this.#postponement.end();
+    if (this.order.wakeAt <= now) this.order.wakeAt = Infinity;
     return super.expire(rules, now);
+  }
+
+  override retryNow(now: number): number {
+    this.isDirty ||= this.#postponement.isActive;
+    this.#postponement.end();
+    return super.retryNow(now);
   }
 
   /** Applies changed limits, and queues the jobs that have become due. Call it before choosing jobs. */
@@ -288,14 +307,15 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   }
 
   /** Takes the records of a page from `readOffset` on, as far as the table has room. */
-  scan(page: KeyPage, rules: DeliveryRules): void {
+  scan(page: KeyPage, rules: DeliveryRules, verdicts?: Verdicts): void {
     const from = this.readOffset;
     const scanned = this.scanOffset;
     assert(page.from <= from, "a scan leaves no gap");
     if (from === this.#skipped.firstOffset) return this.#skipped.read(page);
     let keptCount = 0;
     let expected = this.#places.waiting.next(from);
-    for (; page.offset < page.to && this.#places.table.count < this.#rowsMax; page.next()) {
+    const end = Math.min(page.to, verdicts?.end ?? Infinity);
+    for (; page.offset < end && this.#places.table.count < this.#rowsMax; page.next()) {
       const { offset } = page;
       expected = this.#deleteMissing(expected, Math.min(offset, scanned));
       if (offset < from || (offset < scanned && offset !== expected)) continue;
@@ -304,11 +324,20 @@ export class TrackedSelector extends Selector implements TrackedJobs {
         page.headers?.() ?? noBytes,
       );
       const { id: digest, idCheck } = this.#hash.digestOf(id);
-      const job = { id: digest, idCheck, key: page.digest, priority, attempts, backoffMs };
+      const isChecked = verdicts !== undefined && ifExists !== undefined && !page.isDue;
+      const job = {
+        id: digest,
+        idCheck,
+        key: page.digest,
+        priority,
+        attempts,
+        backoffMs,
+        isChecked,
+      };
       if (malformed !== null && offset >= Math.max(scanned, this.#tracking.decidedOffset))
         this.#onMalformed(offset, malformed);
       if (offset < scanned) this.#index(offset, job, rules);
-      else if (this.#admit(offset, job, ifExists)) keptCount += 1;
+      else if (this.#admit(offset, job, ifExists, verdicts)) keptCount += 1;
       else continue;
       if (this.cache.hasRoom(page.size)) this.cache.add(page.copy());
     }
@@ -335,69 +364,63 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   /** For a job that an earlier leader has scanned, and decided to keep. */
   #index(offset: number, job: JobOptions, rules: DeliveryRules): void {
     const attempt = this.#places.index(offset, job);
-    this.#hideOutcome(job);
+    this.#endings.hideOutcome(job);
     if (attempt === undefined) return;
     this.#backOff(offset, job, attempt, rules);
     this.isDirty = true;
   }
 
   /** Returns false if the job is a duplicate, or was dropped before a reset. */
-  #admit(offset: number, job: JobOptions, ifExists: IfExists | undefined): boolean {
-    const { table } = this.#places;
-    const isDecided = offset < this.#tracking.decidedOffset;
-    if (isDecided && this.#dropped.has(offset)) return false;
-    const last = isDecided || ifExists === undefined ? none : table.lastOf(job);
-    if (last !== none && ifExists === "replace") this.#cancelAll(table.allOf(job));
-    else if (last !== none && table.offsetAt(last) >= this.#tracking.replayOffset) {
-      const phase = table.phaseAt(last);
-      const isOver = phase === Phase.archiving || (ifExists === "rerun" && phase === Phase.running);
-      if (!isOver) {
-        this.#addOutcome(offset, noId, JobState.duplicate, 0);
-        return false;
-      }
+  #admit(offset: number, job: JobOptions, ifExists?: IfExists, verdicts?: Verdicts): boolean {
+    if (offset < this.#tracking.decidedOffset) {
+      if (this.#endings.dropped.has(offset)) return false;
+    } else if (verdicts?.isDropped(job) || !this.#applyIfExists(job, ifExists)) {
+      this.#endings.add(offset, noId, JobState.duplicate, 0);
+      return false;
     }
     this.#places.move(offset, { kind: "waiting", options: job });
-    this.#hideOutcome(job);
+    this.#endings.hideOutcome(job);
     return true;
   }
 
-  /**
-   * Caches the records of a page that was read for the job at its first offset. If keys take turns, each
-   * gets an equal part of the cache.
-   */
-  reread(page: KeyPage): void {
-    const { table, lanes } = this.#places;
-    const { rules, laneCount } = lanes;
-    const { cache } = this;
-    const takesTurns = rules.isFair || rules.isOrdered || rules.concurrencyPerKey > 0;
-    const keyBytesMax = takesTurns ? cache.bytesMax / (2 * laneCount) : Infinity;
-    const keyBytes = new Map<number, number>();
-    // Compaction has removed the job, or it was aborted and the group has stopped reading those.
-    if (page.offset > page.from && this.#isQueued(table.find(page.from)))
-      this.#remove(page.from, 0);
-    for (
-      let room = Math.max(1, cache.bytesMax / 4);
-      page.offset < page.to && room > 0;
-      page.next()
-    ) {
-      if (cache.get(page.offset) !== undefined || !this.#isQueued(table.find(page.offset)))
-        continue;
-      const used = keyBytes.get(page.digest) ?? 0;
-      const bytes = JobCache.bytesOf(page.size);
-      if (used > keyBytesMax || (keyBytes.size > 0 && bytes > room)) continue;
-      keyBytes.set(page.digest, used + bytes);
-      room -= bytes;
-      cache.add(page.copy());
+  /** Returns false if the ID has an unfinished job that makes the new one a duplicate. */
+  #applyIfExists(job: JobOptions, ifExists: IfExists | undefined): boolean {
+    const { table } = this.#places;
+    const last = ifExists === undefined ? none : table.lastOf(job);
+    if (last === none) return true;
+    if (ifExists === "replace") {
+      for (const offset of table.allOf(job).map((row) => table.offsetAt(row)))
+        this.#replace(offset);
+      return true;
     }
+    const phase = table.phaseAt(last);
+    const isOver = phase === Phase.archiving || (ifExists === "rerun" && phase === Phase.running);
+    return isOver || table.offsetAt(last) < this.#tracking.replayOffset;
   }
 
-  #isQueued(row: number): boolean {
-    const phase = row === none ? none : this.#places.table.phaseAt(row);
-    return phase === Phase.waiting || phase === Phase.due;
+  /** A running job is canceled once it would be retried (rule 7). */
+  #replace(offset: number): void {
+    const job = this.#places.active.get(offset);
+    const entry = this.backoffs.get(offset);
+    if (this.#isLevel11()) {
+      if (job !== undefined) job.isReplaced = this.isDirty = true;
+      if (entry?.scope === PostponeScope.queue) this.#postponement.extendTo(entry.dueAt);
+    }
+    this.cancel(offset);
+  }
+
+  /** Caches the records of a page that was read for the job at its first offset. */
+  reread(page: KeyPage): void {
+    const places = this.#places;
+    const { rules, laneCount } = places.lanes;
+    const takesTurns = rules.isFair || rules.isOrdered || rules.concurrencyPerKey > 0;
+    // Compaction has removed the job, or it was aborted and the group has stopped reading those.
+    if (page.offset > page.from && places.isQueued(page.from)) this.#remove(page.from, 0);
+    this.cache.fill(page, (offset) => places.isQueued(offset), takesTurns ? laneCount : 0);
   }
 
   trim(logStart: number): void {
-    if (this.#dropped.trim(logStart)) this.isDirty = true;
+    if (this.#endings.dropped.trim(logStart)) this.isDirty = true;
     this.#skipped.forgetBelow(logStart);
     this.#places.finishBackoffsBelow(logStart, ({ offset, count }) => this.#remove(offset, count));
     for (let at = this.#places.waiting.next(0); at < logStart; at = this.#places.waiting.next(at))
@@ -419,20 +442,9 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   }
 
   readonly #addRemoved = (offset: number, id: IdDigest, attemptCount: number): void => {
-    this.#addOutcome(offset, id, JobState.removed, attemptCount);
+    this.#endings.add(offset, id, JobState.removed, attemptCount);
     this.isDirty = true;
   };
-
-  /**
-   * Only the log has the ID of a waiting job, and may delete it while no leader has the queue loaded. So the
-   * ID's earlier outcome is replaced now, with one that lookups find only if the job gets no other (rule 10).
-   */
-  #hideOutcome(job: IdDigest): void {
-    if (job.id === none) return;
-    const state = this.outcomes.stateOf(job);
-    if (state !== JobState.unknown && state !== JobState.removed)
-      this.outcomes.add(none, job, JobState.removed, 0);
-  }
 
   #delete(offset: number, isCounted: boolean): void {
     this.#finish(offset);
@@ -446,11 +458,15 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       (rules.concurrency || Infinity) - this.inFlightCount,
       this.#rate.room(rules, now),
     );
-    return this.#places.isQueuePostponed ? 0 : Math.max(0, room);
+    return this.#isPostponed ? 0 : Math.max(0, room);
+  }
+
+  get #isPostponed(): boolean {
+    return this.#places.isQueuePostponed || this.#postponement.isActive;
   }
 
   hasNext(rules: DeliveryRules): boolean {
-    return !this.#places.isQueuePostponed && this.nextOffset(rules) < Infinity;
+    return !this.#isPostponed && this.nextOffset(rules) < Infinity;
   }
 
   /** The offset of the job that starts next, or Infinity. */
@@ -611,7 +627,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     result: Uint8Array | null = null,
   ): void {
     const { offset, options, attempt } = job;
-    const next = transition(attempt, event, rulesOf(options, rules), now);
+    let next = transition(attempt, event, rulesOf(options, rules), now);
     this.isDirty = true;
     if (next.kind === "acquired") {
       job.attempt = next;
@@ -620,10 +636,15 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     }
     const failure = "failure" in event ? event.failure : "";
     if (next.kind === "finished")
-      this.#addOutcome(offset, options, JobState.done, attempt.count, result);
+      this.#endings.add(offset, options, JobState.done, attempt.count, result);
     else if (next.kind === "archiving" || (next.kind === "dead" && attempt.kind !== "archiving")) {
       const error = event.kind === "abandon" ? Selector.abandonedError : failure;
-      this.#addOutcome(offset, options, JobState.dead, attempt.count, error);
+      this.#endings.add(offset, options, JobState.dead, attempt.count, error);
+    } else if (job.isReplaced && (next.kind === "backoff" || next.kind === "available")) {
+      if ("scope" in next && next.scope === PostponeScope.queue)
+        this.#postponement.extendTo(next.dueAt);
+      this.#endings.add(offset, options, JobState.canceled, next.count);
+      next = finished;
     }
     if (next.kind === "dead") this.#deadCount += 1;
     const kept = event.kind === "put-back" ? job.failure : failure;
@@ -655,18 +676,6 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     this.isDirty = true;
   }
 
-  #addOutcome(...outcome: Parameters<Outcomes["add"]>): void {
-    this.outcomes.add(...outcome);
-    const [offset, job, state] = outcome;
-    const keptFrom = this.scanOffset < this.#tracking.decidedOffset ? this.scanOffset : Infinity;
-    if (offset !== none && state & droppedStates)
-      this.#dropped.add(offset, this.isMemoryShort, keptFrom);
-    const { table } = this.#places;
-    const last = table.lastOf(job);
-    if (last !== none && table.offsetAt(last) > offset && table.phaseAt(last) === Phase.waiting)
-      this.#hideOutcome(job);
-  }
-
   cancel(offset: number): boolean {
     const { table } = this.#places;
     const row = table.find(offset);
@@ -674,18 +683,14 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       return false;
     const count =
       this.backoffs.get(offset)?.count ?? this.#places.active.get(offset)?.attempt.count ?? 0;
-    this.#addOutcome(offset, row === none ? noId : table.optionsAt(row), JobState.canceled, count);
+    this.#endings.add(offset, row === none ? noId : table.optionsAt(row), JobState.canceled, count);
     this.#delete(offset, false);
     return true;
   }
 
   markCanceled(id: Uint8Array): void {
-    this.#addOutcome(none, this.#hash.digestOf(id), JobState.canceled, 0);
+    this.#endings.add(none, this.#hash.digestOf(id), JobState.canceled, 0);
     this.isDirty = true;
-  }
-
-  #cancelAll(rows: readonly number[]): void {
-    for (const row of rows) this.cancel(this.#places.table.offsetAt(row));
   }
 
   digestOf(id: Uint8Array): IdDigest {

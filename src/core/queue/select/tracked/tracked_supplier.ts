@@ -1,7 +1,7 @@
 // Reads the log for one tracked partition. The *scan* follows the end of the log, with or without fetches. A
 // second read gets the record of the next job, if the cache has had no room for it.
 
-import { run } from "../../../../base/steps.ts";
+import { run, type Steps } from "../../../../base/steps.ts";
 import { acquisitionOf } from "../cached_records.ts";
 import { RecordPage } from "../record_page.ts";
 import { PageReader } from "../page_reader.ts";
@@ -16,6 +16,7 @@ import type {
   Supplies,
 } from "../supplier.ts";
 import { checkTrackedTopic } from "../topic_checks.ts";
+import { DelayChecks } from "./delay_checks.ts";
 import type { TrackedSelector } from "./tracked_selector.ts";
 
 const cacheBytesMax = 32 * 1024 * 1024;
@@ -31,6 +32,7 @@ export class TrackedSupplier implements Supplier {
   readonly #partition: SuppliedPartition;
   readonly #state: TrackedSelector;
   readonly #reader: PageReader;
+  readonly #checks: DelayChecks;
   /** The reads in flight. */
   readonly #reads = { scan: false, reread: false };
   readonly #start: { readonly end: number; readonly until: number };
@@ -43,13 +45,15 @@ export class TrackedSupplier implements Supplier {
     this.#partition = partition;
     this.#state = state;
     this.#reader = new PageReader(supplies, partition, partition.owner, () => this.#isOpen);
+    this.#checks = new DelayChecks(supplies.host, partition, state.order);
     this.#start = { end: partitions.highWatermarkOf(partition.slot), until: now + startMs };
   }
 
   get isPending(): boolean {
     const { archivingCount, queued } = this.#state;
     const isArchiving = archivingCount > 0 && !this.#supplies.stuck.has(this.#partition);
-    const isSearching = this.#reads.scan && (queued.jobCount === 0 || this.#isStarting);
+    const isScanning = this.#reads.scan && !this.#checks.isSlow;
+    const isSearching = isScanning && (queued.jobCount === 0 || this.#isStarting);
     return this.#reads.reread || isSearching || isArchiving;
   }
 
@@ -69,8 +73,11 @@ export class TrackedSupplier implements Supplier {
     state.trim(host.partitions.logStartOf(slot));
     state.prepare(rules, host.now);
     state.limitRows(this.#canCharge);
+    this.#checks.followMetadata();
     if (state.isDirty !== wasDirty) this.#partition.markChanged();
-    if (!this.#reads.scan && !state.isTableFull) this.#read("scan", state.readOffset);
+    state.order.pause();
+    if (!this.#reads.scan && !state.isTableFull && this.#checks.canScan)
+      this.#read("scan", state.readOffset);
   }
 
   countReady(wanted: number): number {
@@ -98,6 +105,7 @@ export class TrackedSupplier implements Supplier {
 
   close(): void {
     this.#isOpen = false;
+    this.#state.order.close();
     this.#supplies.caches.remove(this);
   }
 
@@ -135,27 +143,37 @@ export class TrackedSupplier implements Supplier {
   };
 
   #read(purpose: "scan" | "reread", from: number): void {
-    const { host, caches } = this.#supplies;
     const steps = this.#reader.read(from, purpose === "scan" ? scanBytes : rereadBytes);
     if (steps === null) return;
-    if ("code" in steps) return this.#fail(steps);
+    if ("code" in steps) return this.#fail(purpose, steps);
     this.#reads[purpose] = true;
-    run(steps, (page) => {
+    run(this.#take(purpose, from, steps), () => {
       this.#reads[purpose] = false;
-      if (!this.#isOpen) return;
-      this.#partition.markChanged();
-      // After a trim, the next `advance` moves on.
-      const isTrimmed = from < host.partitions.logStartOf(this.#partition.slot);
-      if (!(page instanceof RecordPage)) return isTrimmed ? undefined : this.#fail(page);
-      this.#failure = null;
-      if (purpose === "scan") this.#state.scan(page, this.#partition.rules);
-      else this.#state.reread(page);
-      page.free();
-      caches.update(this, this.#state.cache.bytes);
+      if (this.#isOpen) this.#partition.markChanged();
     });
   }
 
-  #fail(failure: Failure): void {
+  *#take(purpose: "scan" | "reread", from: number, read: Steps<RecordPage | Failure>): Steps {
+    const { host, caches } = this.#supplies;
+    const state = this.#state;
+    const page = yield* read;
+    if (!this.#isOpen) return;
+    // After a trim, the next `advance` moves on.
+    const isTrimmed = from < host.partitions.logStartOf(this.#partition.slot);
+    if (!(page instanceof RecordPage)) return isTrimmed ? undefined : this.#fail(purpose, page);
+    this.#failure = null;
+    if (purpose === "reread") state.reread(page);
+    else {
+      const verdicts = yield* this.#checks.check(page, state.nextNewOffset);
+      if (!this.#isOpen) return;
+      state.scan(page, this.#partition.rules, verdicts);
+    }
+    page.free();
+    caches.update(this, state.cache.bytes);
+  }
+
+  #fail(purpose: "scan" | "reread", failure: Failure): void {
     this.#failure = { failure, until: this.#supplies.host.now + failureMs };
+    if (purpose === "scan") this.#state.order.isBlocked = true;
   }
 }

@@ -1,0 +1,81 @@
+// Records how the jobs of a tracked queue end: their outcomes, and for a reset, which of them were dropped.
+
+import { JobState } from "../../../../contracts/log/jobs.ts";
+import type { StoredPage } from "../../store/backoff_page.ts";
+import { DroppedJobs } from "./dropped_jobs.ts";
+import { type IdDigest, none } from "./job_options.ts";
+import type { JobPlaces } from "./job_places.ts";
+import { Phase } from "./job_table.ts";
+import { Outcomes } from "./outcomes.ts";
+import type { Pages } from "./pages.ts";
+
+/** What the endings need of their selector. */
+interface Queue {
+  readonly table: () => JobPlaces["table"];
+  readonly isMemoryShort: () => boolean;
+  /** While the scan replays jobs, the offset from which it still needs the dropped ones. Otherwise Infinity. */
+  readonly replayedFrom: () => number;
+  /** Unix ms. */
+  readonly wall: () => number;
+}
+
+const droppedStates = JobState.canceled | JobState.duplicate;
+
+export class JobEndings {
+  readonly outcomes: Outcomes;
+  readonly dropped: DroppedJobs;
+  readonly #queue: Queue;
+
+  /** The queue has decided on the jobs below `end`. */
+  constructor(
+    store: Pages,
+    pages: readonly StoredPage[],
+    droppedFrom: number,
+    end: number,
+    queue: Queue,
+  ) {
+    this.outcomes = new Outcomes(store, pages, end, queue.wall);
+    this.dropped = new DroppedJobs(store, pages, droppedFrom, end);
+    this.#queue = queue;
+  }
+
+  /** Until feature level 11, only the outcomes say which jobs were dropped. */
+  startKeepingDropped(): void {
+    const { outcomes } = this;
+    this.dropped.start(outcomes.completeFrom, outcomes.list(droppedStates, 0, Infinity));
+  }
+
+  add(...outcome: Parameters<Outcomes["add"]>): void {
+    const queue = this.#queue;
+    this.outcomes.add(...outcome);
+    const [offset, job, state] = outcome;
+    if (offset !== none && state & droppedStates)
+      this.dropped.add(offset, queue.isMemoryShort(), queue.replayedFrom());
+    const table = queue.table();
+    const last = table.lastOf(job);
+    if (last !== none && table.offsetAt(last) > offset && table.phaseAt(last) === Phase.waiting)
+      this.hideOutcome(job);
+  }
+
+  /**
+   * Only the log has the ID of a waiting job, and may delete it while no leader has the queue loaded. So the
+   * ID's earlier outcome is replaced now, with one that lookups find only if the job gets no other (rule 10).
+   */
+  hideOutcome(job: IdDigest): void {
+    if (job.id === none) return;
+    const state = this.outcomes.stateOf(job);
+    if (state !== JobState.unknown && state !== JobState.removed)
+      this.outcomes.add(none, job, JobState.removed, 0);
+  }
+
+  /** The offset of the ID's last checked job, finished or not, or -1. */
+  lastCheckedOf(id: IdDigest): number {
+    const table = this.#queue.table();
+    const row = table.allOf(id).findLast((each) => table.optionsAt(each).isChecked);
+    const outcome = this.outcomes.latestOf(id);
+    return Math.max(
+      row === undefined ? none : table.offsetAt(row),
+      outcome?.isChecked ? outcome.offset : none,
+    );
+  }
+}
