@@ -2,34 +2,12 @@
 
 import { jobsPerRequestMax } from "../../contracts/log/jobs.ts";
 import type { QueueId } from "../queues.ts";
-import {
-  idBytesOf,
-  type JobHost,
-  lookUpDelayedJob,
-  lookUpQueuedJobs,
-  type StoredJob,
-} from "./jobs.ts";
+import { idBytesOf, type JobHost, lookUpJobs, type StoredJob } from "./jobs.ts";
 
 interface Lookup {
   readonly id: string;
   resolve(job: StoredJob | null): void;
   reject(error: unknown): void;
-}
-
-/** Like `lookUpJob`, for several IDs. */
-export async function lookUpJobs(
-  host: JobHost,
-  queue: QueueId,
-  ids: readonly string[],
-  includesRecords: boolean,
-  wait?: Parameters<typeof lookUpQueuedJobs>[4],
-): Promise<(StoredJob | null)[]> {
-  const delayed = (await host.hasDelays(queue.topic))
-    ? await Promise.all(ids.map((id) => lookUpDelayedJob(host, queue.topic, id)))
-    : [];
-  const rest = ids.filter((_, i) => !delayed[i]);
-  const queued = (await lookUpQueuedJobs(host, queue, rest, includesRecords, wait)).values();
-  return ids.map((_, i) => delayed[i] ?? queued.next().value ?? null);
 }
 
 export class JobLookups {
@@ -59,8 +37,9 @@ export class JobLookups {
       const lookups = pending.splice(0, jobsPerRequestMax);
       const ids = lookups.map(({ id }) => id);
       try {
-        const jobs = await lookUpJobs(this.#host, this.#queue, ids, true);
-        for (const [i, { resolve }] of lookups.entries()) resolve(jobs[i] ?? null);
+        for (const [i, found] of (await lookUpJobs(this.#host, this.#queue, ids, true)).entries())
+          if ("error" in found) lookups[i]?.reject(found.error);
+          else lookups[i]?.resolve(found.job);
       } catch (error) {
         for (const { reject } of lookups) reject(error);
       }

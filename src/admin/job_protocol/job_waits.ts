@@ -6,8 +6,7 @@
 
 import { isFinished } from "../../text/job_summary.ts";
 import type { QueueId } from "../queues.ts";
-import { lookUpJobs } from "./job_lookups.ts";
-import { idBytesOf, type JobHost, type StoredJob } from "./jobs.ts";
+import { idBytesOf, type JobHost, type Lookup, lookUpJobs, type StoredJob } from "./jobs.ts";
 
 export interface WaitHost {
   /** A request on one lane must not wait for a request on the other. */
@@ -130,8 +129,8 @@ export class JobWaits {
     this.#repeatAt = Math.max(this.#sendAt, sentAt + intervalMs);
     try {
       const wait = { waitMs: Math.floor(waitMs), waiterId: this.#waiterId };
-      const jobs = await lookUpJobs(this.#host.hostOf(lane), this.#queue, ids, false, wait);
-      this.#onResponse(waits, new Map(ids.map((id, i) => [id, jobs[i] ?? null])));
+      const found = await lookUpJobs(this.#host.hostOf(lane), this.#queue, ids, false, wait);
+      this.#onResponse(waits, new Map(ids.map((id, i) => [id, found[i]])));
     } catch (error) {
       if (!this.#host.isTransient(error)) for (const wait of waits) wait.fail(error);
     }
@@ -140,10 +139,15 @@ export class JobWaits {
     this.#schedule();
   }
 
-  #onResponse(waits: ReadonlySet<Wait>, jobs: ReadonlyMap<string, StoredJob | null>): void {
+  #onResponse(waits: ReadonlySet<Wait>, lookups: ReadonlyMap<string, Lookup | undefined>): void {
     const isLatest = this.#covered === waits;
     for (const wait of waits) {
-      const job = jobs.get(wait.id) ?? null;
+      const found = lookups.get(wait.id) ?? { job: null };
+      if ("error" in found) {
+        if (!this.#host.isTransient(found.error)) wait.fail(found.error);
+        continue;
+      }
+      const { job } = found;
       const hasFinished = job !== null && isFinished(job.state);
       // An earlier request can return after a later one, with an older state.
       if (!hasFinished && !isLatest && wait.job !== undefined) continue;

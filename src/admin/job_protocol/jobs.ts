@@ -4,6 +4,7 @@ import type {
   DescribeJobsRequest,
   DescribeJobsResponse,
 } from "../../../proto/kafka/1070_describe_jobs.ts";
+import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
@@ -296,16 +297,12 @@ export async function lookUpAtQueue(
   return { jobs: found, includesDelayed };
 }
 
-/** Like `lookUpAtQueue`, for a caller that has asked the delay leader, or needs no delayed jobs. */
-export async function lookUpQueuedJobs(
-  ...query: Parameters<typeof lookUpAtQueue>
-): Promise<(StoredJob | null)[]> {
-  return (await lookUpAtQueue(...query)).jobs;
-}
+/** The job of an ID, null if that is unknown or its outcome has expired, or why its lookup has failed. */
+export type Lookup = { readonly job: StoredJob | null } | { readonly error: unknown };
 
 /**
- * An ID names its delayed job, else its first unfinished job, else its latest outcome. Null means that the
- * job is unknown or its outcome has expired. `wait` applies to the first request.
+ * An ID names its delayed job, else its first unfinished job, else its latest outcome. `wait` applies to the
+ * first request.
  *
  * If the queue's leader does not answer for the delayed jobs, this asks the delay leader, and then the queue
  * again. A job moves from the delay topic to the queue and never back, so that is the order of the requests.
@@ -316,20 +313,17 @@ export async function lookUpJobs(
   ids: readonly string[],
   includesRecords: boolean,
   wait = noWait,
-): Promise<(StoredJob | null)[]> {
+): Promise<Lookup[]> {
   for (const id of ids) idBytesOf(host, id);
   const request = lookUpAtQueue(host, queue, ids, includesRecords, wait);
   // A delayed job has an ID without tracking too, and needs no permission on the group.
-  const first = await request.catch(() => null);
-  if (first?.includesDelayed || !(await host.hasDelays(queue.topic))) return (await request).jobs;
+  const first = await request.catch((error: unknown) => ({ error, includesDelayed: false }));
+  if (first.includesDelayed || !(await host.hasDelays(queue.topic)))
+    return (await request).jobs.map((job) => ({ job }));
   const delayed = await Promise.all(ids.map((id) => lookUpDelayedJob(host, queue.topic, id)));
-  if (delayed.every((job) => job !== null && (job.schedule === null || first === null)))
-    return delayed;
-  await request;
-  const queued = await lookUpQueuedJobs(host, queue, ids, includesRecords);
-  return delayed.map((job, i) =>
-    job ? withLatestRun(job, queued[i] ?? null) : (queued[i] ?? null),
-  );
+  if ("error" in first) return delayed.map((job) => (job === null ? first : { job }));
+  const { jobs } = await lookUpAtQueue(host, queue, ids, includesRecords);
+  return jobs.map((run, i) => ({ job: delayed[i] ? withLatestRun(delayed[i], run) : run }));
 }
 
 /** See `lookUpJobs` for the job of an ID. */
@@ -341,7 +335,11 @@ export async function lookUpJob(
 ): Promise<StoredJob | null> {
   const [partition = 0] = await partitionsOf(host, queue, selection);
   const { id, offset = 0 } = selection;
-  if (id !== undefined) return (await lookUpJobs(host, queue, [id], includesRecords))[0] ?? null;
+  if (id !== undefined) {
+    const found = elementAt(await lookUpJobs(host, queue, [id], includesRecords), 0);
+    if ("error" in found) throw found.error;
+    return found.job;
+  }
   const [entry] = (await describe(host, queue, partition, { offsets: [offset] })).jobs;
   return entry === undefined ? null : jobOf(entry, partition);
 }

@@ -313,6 +313,17 @@ export const presets: Readonly<Record<string, Preset>> = {
     isInMemory: true,
     waitsForHealth: true,
   },
+  "job-ids": {
+    description:
+      "delayed and plain sends of a few IDs with every ifExists, through kills and a rolling restart",
+    workloads: "job-ids",
+    faults: "leader=3,roll",
+    faultMs: [0, 1000],
+    calmMs: [500, 1500],
+    volumeSize: "1G",
+    isInMemory: true,
+    full: { faults: "leader=6,kill=3,roll,pause", minutes: 5 },
+  },
   delays: {
     description: "delayed records and schedules through kills, a rolling restart and a restore",
     workloads: "restored-delays",

@@ -11,12 +11,6 @@ const lastLine = ({ script }: Found): string => script.at(-1) ?? "";
 const hasRun = ({ script }: Found, step: RegExp): boolean => script.some((line) => step.test(line));
 const groupOf = ({ view }: Found): string => view.split(".")[0] ?? "";
 const queueOf = (found: Found) => found.state.topic.queues.get(groupOf(found));
-const rowsOf = ({ topic }: State) => model.queuesOf(topic).flatMap(({ rows }) => rows);
-
-/** The jobs that the last line has appended to the topic. */
-function appendedJobs({ before, state }: Found): model.Job[] {
-  return state.topic.records.slice(before.topic.records.length).map(({ job }) => job);
-}
 
 /** The row that the model has for a view that looks an ID up. */
 function expectedRow(found: Found): model.Row | null {
@@ -24,18 +18,6 @@ function expectedRow(found: Found): model.Row | null {
   const queue = queueOf(found);
   const row = id && queue ? model.lookUp(found.state.topic, queue, id) : null;
   return row !== null && "state" in row ? row : null;
-}
-
-/** Whether the last line has sent a job without a delay, although its ID had a delayed job. */
-function meetsDelayedJob(found: Found, applies: (ifExists: string) => boolean): boolean {
-  const line = lastLine(found);
-  const isDelayed = (id = "") =>
-    found.before.topic.delayed.some(({ job, isSchedule }) => job.id === id && !isSchedule) ||
-    new RegExp(`sendLater\\([^)]*id=${id}`).test(line);
-  return (
-    /\.send\(|produce\(/.test(line) &&
-    appendedJobs(found).some(({ id, ifExists }) => ifExists && applies(ifExists) && isDelayed(id))
-  );
 }
 
 function differsOnlyIn({ expected, actual }: Found, ...fields: string[]): boolean {
@@ -47,7 +29,6 @@ function differsOnlyIn({ expected, actual }: Found, ...fields: string[]): boolea
   return Bun.deepEquals(without(expected), without(actual));
 }
 
-const isReplace = (ifExists?: string): boolean => ifExists === "replace";
 const isOfQueue = (found: Found): boolean => queueOf(found) !== undefined;
 
 /** Whether the last line has reset the view's queue without skipping a job. */
@@ -94,55 +75,6 @@ function subtract(list: readonly unknown[], others: readonly unknown[]): unknown
 }
 
 export const openDifferences: readonly OpenDifference<State>[] = [
-  {
-    name: "send-misses-delayed-job",
-    fault: "a send without a delay is no duplicate of its ID's delayed job, so both jobs run",
-    matches: (found) => meetsDelayedJob(found, (ifExists) => !isReplace(ifExists)),
-  },
-  {
-    name: "replace-misses-delayed-job",
-    fault:
-      "a send without a delay does not replace its ID's delayed job, which later replaces the newer job",
-    matches: (found) => meetsDelayedJob(found, isReplace),
-  },
-  {
-    name: "concurrent-delayed-skip-replaces",
-    fault: "a delayed send with skip or rerun replaces the job of a concurrent delayed send",
-    matches: (found) =>
-      /sendLater\([^)]*id=(\w).*sendLater\([^)]*id=\1/.test(lastLine(found)) &&
-      /ifExists=(skip|rerun)/.test(lastLine(found)),
-  },
-  {
-    name: "replaced-job-is-retried",
-    fault: "a job that was replaced while it ran is retried, and its replacement waits",
-    matches: (found) =>
-      /finish\(\w+, kind=(fail|postpone)/.test(lastLine(found)) &&
-      (queueOf(found)?.rows ?? []).some(
-        ({ job, state, isReplaced }) =>
-          isReplaced &&
-          state === "canceled" &&
-          rowsOf(found.before).some(
-            (row) => row.job.value === job.value && row.state === "running",
-          ),
-      ),
-  },
-  {
-    name: "replace-ends-postponement",
-    fault: "replacing the job that has postponed the whole queue ends the postponement",
-    matches: (found) =>
-      found.view === "result" &&
-      lastLine(found).includes(".start()") &&
-      rowsOf(found.state).some(({ state, blocks }) => state === "canceled" && blocks === "queue"),
-  },
-  {
-    name: "delayed-cancel-has-no-outcome",
-    fault:
-      "a delayed job that the topic or another queue has canceled is unknown, or shows its ID's previous outcome",
-    continues: true,
-    matches: (found) =>
-      expectedRow(found)?.record === null &&
-      hasRun(found, new RegExp(`: (?!${groupOf(found)})\\w+\\.cancel\\(`)),
-  },
   {
     name: "redrive-reaches-other-queues",
     fault: "a job that one queue sends back runs again in the topic's other queues",

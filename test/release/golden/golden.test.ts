@@ -289,6 +289,36 @@ test.each(archives)(
   testMsMax,
 );
 
+test.each(archives.filter((archive) => levelOf(archive) >= 10))(
+  "golden: each ifExists applies to the delayed job in %s",
+  async (archive) => {
+    const [folder] = await unpack(scratch, archive);
+    await using cluster = await GoldenCluster.start(folder);
+    // The registrations of the machine whose files the archive lacks are those of the old version.
+    for (const { node } of await cluster.registrations())
+      if (!cluster.nodes.servers.has(node)) await cluster.http("DELETE", `/v1/nodes/${node}`);
+    const finalize = ["cluster", "upgrade", "finalize", "--yes", "--http", cluster.httpUrl];
+    await until("the upgrade is finalized", async () => (await cli(finalize)).code === 0);
+    const queue = cluster.client.queue("later");
+    await queue.declare({ trackJobs: true });
+    const id = "waiting";
+    const { deliverAt } = (await queue.lookUp({ id })) ?? {};
+    for (const ifExists of ["skip", "rerun"] as const) {
+      expect(await queue.send("new", { id, ifExists })).toMatchObject({ isDuplicate: true });
+      expect(await queue.send("new", { id, ifExists, delayMs: 1 })).toMatchObject({ deliverAt });
+    }
+    expect(await queue.lookUp({ id })).toMatchObject({ state: "delayed", value: "waiting" });
+    expect(await queue.send("new", { id, ifExists: "replace" })).toMatchObject({
+      isDuplicate: false,
+    });
+    expect(await queue.lookUp({ id })).toMatchObject({ state: "waiting", value: "new" });
+    expect(await queue.delays()).toMatchObject({ count: 1 });
+    await queue.send("by hand", { id: "yearly" });
+    expect((await queue.lookUp({ id: "yearly" }))?.latestRun).toMatchObject({ state: "waiting" });
+  },
+  testMsMax,
+);
+
 test.each(archives)(
   "golden: a new cluster recovers from the data directories in %s",
   async (archive) => {

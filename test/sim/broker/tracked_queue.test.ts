@@ -219,7 +219,12 @@ test("tracked queue: a delivery, a lookup and a cancel wait for a save (rules 1 
     fromOffset: 0,
   };
   const calls = [
-    node.send("AlterJobs", 0, { ...request, action: 2, reason: "", delayedIds: [] }, 7),
+    node.send(
+      "AlterJobs",
+      0,
+      { ...request, action: 2, reason: "", delayedIds: [], token: "A".repeat(22), delayedFrom: -1 },
+      7,
+    ),
     node.send("DescribeJobs", 0, { ...request, states: 0, limit: 1, includesRecords: false }, 8),
   ];
   cluster.tick(200, 50);

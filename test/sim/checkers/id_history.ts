@@ -99,7 +99,11 @@ function admit(row: Row, { name, ifExists }: Job): Row | null {
 function end(row: Row, ending: Ending): Row {
   const [job, ...jobs] = row.jobs;
   if (ending === "release" && job?.isReplaced !== true) return { ...row, holder: null };
-  const outcomes = { accept: `done ${job?.name}`, reject: `dead ${job?.name}`, release: "canceled" };
+  const outcomes = {
+    accept: `done ${job?.name}`,
+    reject: `dead ${job?.name}`,
+    release: "canceled",
+  };
   return { ...row, jobs, holder: null, outcome: outcomes[ending] };
 }
 
@@ -205,7 +209,8 @@ class Replay {
 export class IdHistory {
   readonly #id: string;
   readonly #now: () => number;
-  readonly #events: { readonly at: number; readonly text: string; run(replay: Replay): void }[] = [];
+  readonly #events: { readonly at: number; readonly text: string; run(replay: Replay): void }[] =
+    [];
   readonly #open = new Set<Call>();
   #callCount = 0;
   #mayBeBlocked = false;
@@ -363,7 +368,10 @@ export class IdHistory {
       const { delayed } = row;
       const queued = row.arriving.length > 0 ? [] : [[row, viewOf(row)] as const];
       if (delayed === null) return queued;
-      const found = [row, `${delayed.isSchedule ? "schedule" : "delayed"} ${delayed.name}`] as const;
+      const found = [
+        row,
+        `${delayed.isSchedule ? "schedule" : "delayed"} ${delayed.name}`,
+      ] as const;
       return isNew(delayed) ? [found, ...queued] : [found];
     });
     call.isReadOnly = true;
@@ -390,7 +398,9 @@ export class IdHistory {
 
   /** The delivery of this fetch is over. */
   confirmEnding(fetch: Call): void {
-    this.#add(`#${fetch.id} has ended`, (replay) => replay.keep(({ row }) => row.holder !== fetch.id));
+    this.#add(`#${fetch.id} has ended`, (replay) =>
+      replay.keep(({ row }) => row.holder !== fetch.id),
+    );
   }
 
   /** Ends a call. Without a result, any is right. True stands for any count but 0. */
@@ -423,7 +433,15 @@ export class IdHistory {
     // A worker can start a job before the scan has reached the next one.
     const follows = text === "" ? [] : [...this.#open].filter((each) => each.isAcknowledged);
     const id = (this.#callCount += 1);
-    const call = { id, text, steps, follows, isAcknowledged: false, accepts: null, isReadOnly: false };
+    const call = {
+      id,
+      text,
+      steps,
+      follows,
+      isAcknowledged: false,
+      accepts: null,
+      isReadOnly: false,
+    };
     this.#open.add(call);
     this.#add(text && `#${id} ${text}`, ({ open }) => open.add(call));
     return call;

@@ -24,6 +24,7 @@ import { retentionBugs } from "./retention.ts";
 import { saturationBugs } from "./saturation.ts";
 import recordedSeeds from "./seeds.json" with { type: "json" };
 import { jobBugs } from "./jobs.ts";
+import { jobOrderBugs } from "./job_order.ts";
 import { shareBugs } from "./share.ts";
 import { stripingBugs } from "./striping.ts";
 import { transactionBugs } from "./transactions.ts";
@@ -81,6 +82,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("saturation", 5, saturationBugs),
   ...entries("links", 10, linkBugs),
   ...entries("erasure", 200, erasureBugs),
+  ...entries("job-ids", 500, jobOrderBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

@@ -96,7 +96,7 @@ export const delayBugs: readonly PlantedBug[] = [
   {
     name: "delay-cancel-always-in-time",
     description: "a cancel is confirmed although a step has already taken the record",
-    edits: [[`${folder}/delay_partition.ts`, "this.#isCancelable(id))", "id.length > 0)"]],
+    edits: [[`${folder}/cancels.ts`, "ids.map(isWaiting)", "ids.map(() => true)"]],
     violation: /D4:/,
     overrides: calm,
   },
@@ -138,9 +138,9 @@ export const scriptedDelayBugs: readonly ScriptedBug[] = [
     description: "a cancel returns before its tombstone has committed",
     edits: [
       [
-        `${folder}/delay_partition.ts`,
+        `${folder}/cancels.ts`,
         "log.append(batch, owner);",
-        "log.append(batch, owner);\nreturn done(results);",
+        "log.append(batch, owner);\nreturn done(ErrorCode.NONE);",
       ],
     ],
     violation: /toBeUndefined/,

@@ -65,13 +65,7 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-cancel-misses-id",
     description: "a cancel by ID changes nothing",
-    edits: [
-      [
-        "src/core/queue/jobs/job_operations.ts",
-        "tracked?.offsetsOf(id).filter(alter).length ?? 0",
-        "0",
-      ],
-    ],
+    edits: [["src/core/queue/jobs/job_changes.ts", "selected.filter(alter).length", "0"]],
     violation: /J4/,
     overrides: calm,
   },
@@ -113,7 +107,7 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-replay-drops-new-job",
     description: "a job that runs again after a reset is a reason to drop a new one (rule 8)",
-    edits: [[selector, "table.offsetAt(last) >= this.#tracking.replayOffset", "true"]],
+    edits: [[selector, "table.offsetAt(last) < this.#tracking.replayOffset", "false"]],
     violation: /J10/,
     overrides: calm,
   },
@@ -133,9 +127,7 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-postpone-ignores-scope",
     description: "jobs start while another has postponed their queue",
-    edits: [
-      [selector, "this.#places.isQueuePostponed ? 0 : Math.max(0, room)", "Math.max(0, room)"],
-    ],
+    edits: [[selector, "this.#isPostponed ? 0 : Math.max(0, room)", "Math.max(0, room)"]],
     violation: /J12/,
     overrides: busy,
   },
@@ -186,14 +178,20 @@ export const scriptedJobBugs: readonly ScriptedBug[] = [
   {
     name: "jobs-replay-runs-dropped",
     description: "a reset runs canceled jobs and duplicates (rule 11)",
-    edits: [[selector, "isDecided && this.#dropped.has(offset)", "false"]],
+    edits: [[selector, "this.#endings.dropped.has(offset)", "false"]],
     test: [operations, "a reset backward repeats"],
     violation: failed,
   },
   {
     name: "jobs-show-earlier-outcome",
     description: "an ID whose job was deleted unseen shows the outcome of an earlier job (rule 10)",
-    edits: [[selector, "this.outcomes.add(none, job, JobState.removed, 0);", "return;"]],
+    edits: [
+      [
+        "src/core/queue/select/tracked/job_endings.ts",
+        "this.outcomes.add(none, job, JobState.removed, 0);",
+        "return;",
+      ],
+    ],
     test: [operations, "while no leader has it loaded"],
     violation: failed,
   },

@@ -33,7 +33,7 @@ function tierTagOf(bug: CatalogEntry): string {
   const { simulator, seed } = bug;
   if (bug === plantedBugs.find((each) => each.simulator === simulator && each.seed === 1))
     return "";
-  return !["cluster", "saturation", "links", "erasure"].includes(simulator) && seed === 1
+  return !["cluster", "saturation", "links", "job-ids", "erasure"].includes(simulator) && seed === 1
     ? "[system] "
     : "[long] ";
 }

@@ -2,7 +2,7 @@
 
 import { Type } from "@sinclair/typebox";
 import { Elysia } from "elysia";
-import { lookUpJob, lookUpQueuedJobs } from "../../../admin/admin.ts";
+import { lookUpAtQueue, lookUpJob } from "../../../admin/admin.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { keyCharsMax, linkLifetimeMs } from "../../../limits/limits.ts";
@@ -130,7 +130,7 @@ export function linkRoutes(gateway: Gateway, links: Links) {
   ) => {
     const queue = queueOf(session, "Read", group, topic);
     // This fails unless the queue is tracked. So no node is old enough to take it for a link to all records.
-    await lookUpQueuedJobs(jobHostOf(session), queue, [id], false);
+    await lookUpAtQueue(jobHostOf(session), queue, [id], false);
     return sign(session, { topic: queue.topic, job: { group, id } }, lifetimeMs);
   };
   const createLink = async (session: Session, topic: string, body: typeof linkRequest.static) => {

@@ -38,6 +38,7 @@ import { Tables, tableSettings } from "./table.ts";
 import { Tiered, tieredSettings } from "./tiered.ts";
 import { startTransactions } from "./transactions.ts";
 import { startTransfers } from "./transfers.ts";
+import { jobIds } from "./job_ids.ts";
 import { jobs } from "./jobs.ts";
 import { webhooks } from "./webhooks.ts";
 import { startWorkers } from "./workers.ts";
@@ -88,6 +89,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   handlers,
   webhooks,
   jobs,
+  "job-ids": jobIds,
   "crashing-handlers": crashingHandlers,
   producers: { start: startProducers, needs: ["plaintext"], install: installProducers },
   consumers: { start: startConsumers, needs: ["plaintext"], install: installConsumers },
