@@ -82,8 +82,6 @@ export class Ledger {
     const { responses } = await session
       .query("AlterConfigs", 1, { resources, validateOnly: false })
       .finally(() => session.close());
-    const invalidConfig = 40;
-    if (responses[0]?.errorCode === invalidConfig) return "rejected";
     return responses[0]?.errorCode === 0 ? "done" : responses[0]?.errorCode;
   }
 

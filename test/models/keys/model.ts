@@ -142,14 +142,12 @@ export function makePlain(topic: Topic): void {
 
 /**
  * A tool that replaces all configs, and names no retention, has not asked for a ledger to expire. A queue's
- * topic is a ledger if it keeps its records forever. Erasure cannot be turned off.
+ * topic is a ledger if it keeps its records forever. A topic that erases keys goes on doing so.
  */
-export function replaceConfigs(topic: Topic): Outcome {
-  if (topic.isErasable) return "rejected";
+export function replaceConfigs(topic: Topic): void {
   const isKept = topic.isQueue ? topic.retention === "unlimited" : topic.retention !== "default";
   topic.retention = topic.isKeyed && isKept ? "unlimited" : "default";
   topic.compacts = false;
-  return "done";
 }
 
 /** A queue never changes the retention. It rejects a topic that is compacted or erases keys. */

@@ -1,7 +1,7 @@
 // Joins the model of a keyed topic with its steps, and lists the views that are compared after each step.
 
 import type { Subject, View } from "../harness/subject.ts";
-import { Ledger, name, ownRetentionMs, partitionerConfig } from "./ledger.ts";
+import { erasureConfig, Ledger, name, ownRetentionMs, partitionerConfig } from "./ledger.ts";
 import * as model from "./model.ts";
 import type { Key, Read, State, Topic } from "./model.ts";
 import { openDifferences } from "./open_differences.ts";
@@ -33,12 +33,14 @@ const configs = view(
     return {
       partitions: (await admin.topic(name)).partitions.length,
       isKeyed: find(partitionerConfig)?.value === "murmur2",
+      isErasable: find(erasureConfig)?.value === "true",
       retention: retention?.source === "topic" ? retention.value : "default",
     };
   },
-  ({ partitions, isKeyed, retention }) => ({
+  ({ partitions, isKeyed, isErasable, retention }) => ({
     partitions,
     isKeyed,
+    isErasable,
     retention: { default: "default", unlimited: "-1", own: ownRetentionMs }[retention],
   }),
 );
