@@ -37,7 +37,8 @@ export async function outcomeOf(request: Promise<unknown>): Promise<Outcome> {
   } catch (error) {
     if (error instanceof KafkaError && rejections.test(error.codeName)) return "rejected";
     // The declaration of a queue reports a topic that cannot have one as a mistake of its caller.
-    if (error instanceof UsageError && error.message.endsWith("(INVALID_CONFIG)")) return "rejected";
+    if (error instanceof UsageError && error.message.endsWith("(INVALID_CONFIG)"))
+      return "rejected";
     throw error;
   }
 }
