@@ -9,6 +9,7 @@ import {
   bool,
   int16,
   int32,
+  int64,
   string,
 } from "../schema.ts";
 
@@ -22,7 +23,10 @@ export const jobSettings = {
   concurrency: int32.tag(13),
   concurrencyPerKey: int32.tag(14),
   rateLimitMax: int32.tag(15),
+  /** At most 2^31 - 1. A longer period is in `longRateLimitPerMs`, which is otherwise 0. */
   rateLimitPerMs: int32.tag(16),
+  longRateLimitPerMs: int64.tag(17),
+  repeatsAfterCrash: bool.default(true).tag(18),
 };
 
 export const DeclareQueue = api("DeclareQueue", {

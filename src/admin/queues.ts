@@ -4,7 +4,7 @@
 import type { DeclareQueueResponse, jobSettings } from "../../proto/kafka/1031_declare_queue.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
-import { withoutUnit } from "../text/units.ts";
+import { rateExamples, rateOf, withoutUnit } from "../text/units.ts";
 import { alterConfigs } from "./configs.ts";
 import { checkResult, type Endpoint } from "./endpoint.ts";
 import { describeGroup } from "./groups.ts";
@@ -32,6 +32,11 @@ export interface QueueSettings {
   readonly deadLetterTopic?: string | null | undefined;
   /** With "key", the jobs of each key run one at a time and in order, and the partition count is fixed. Default "none". */
   readonly orderBy?: "key" | "none" | undefined;
+  /**
+   * With false, a job that was handed out and got no outcome becomes a dead letter instead of running again,
+   * as after the crash of its worker. A job whose handler throws is still retried. Default true.
+   */
+  readonly repeatAfterCrash?: boolean | undefined;
   /** Lets the topic be compacted, which deletes an unfinished job once its key has a newer one. Default false. */
   readonly allowCompaction?: boolean | undefined;
   /**
@@ -49,8 +54,11 @@ export interface QueueSettings {
   /** The most jobs that run at once, over all workers. Null removes this limit, or one of the next two. */
   readonly concurrency?: number | null | undefined;
   readonly concurrencyPerKey?: number | null | undefined;
-  /** At most `max` jobs start within any `perMs`, over all workers. */
-  readonly rateLimit?: RateLimit | null | undefined;
+  /**
+   * At most `max` jobs start within any `perMs`, over all workers. The period may have up to 366 days.
+   * The limit can also be a text such as "10/s", "100/min" or "3000/30d".
+   */
+  readonly rateLimit?: RateLimit | string | null | undefined;
 }
 
 export interface RateLimit {
@@ -61,6 +69,7 @@ export interface RateLimit {
 /** A null limit is none. */
 interface JobSettings {
   readonly isPaused: boolean;
+  readonly repeatAfterCrash: boolean;
   readonly trackJobs: boolean;
   readonly fairBy: "key" | "none";
   readonly concurrency: number | null;
@@ -71,9 +80,11 @@ interface JobSettings {
 export function jobSettingsOf(
   found: Pick<DeclareQueueResponse, keyof typeof jobSettings>,
 ): JobSettings {
-  const { rateLimitMax: max, rateLimitPerMs: perMs } = found;
+  const max = found.rateLimitMax;
+  const perMs = found.longRateLimitPerMs || found.rateLimitPerMs;
   return {
     isPaused: found.isPaused,
+    repeatAfterCrash: found.repeatsAfterCrash,
     trackJobs: found.isTracked,
     fairBy: found.isFair ? "key" : "none",
     concurrency: found.concurrency || null,
@@ -106,6 +117,7 @@ export async function declareQueue(
 ): Promise<DeclaredQueue> {
   const { topic, group = topic } = id;
   const limitOf = (limit: number | null | undefined) => (limit === null ? 0 : limit);
+  const rateLimit = rateLimitOf(coordinator, settings.rateLimit);
   const response = await coordinator.call("DeclareQueue", {
     groupId: group,
     topic,
@@ -120,12 +132,13 @@ export async function declareQueue(
       [QueueConfig.backoffMsMax]: settings.maxBackoffMs,
       [QueueConfig.order]: settings.orderBy,
       [QueueConfig.allowsCompaction]: settings.allowCompaction,
+      [QueueConfig.repeatsAfterCrash]: settings.repeatAfterCrash,
       [QueueConfig.tracksJobs]: settings.trackJobs,
       [QueueConfig.fairBy]: settings.fairBy,
       [QueueConfig.concurrency]: limitOf(settings.concurrency),
       [QueueConfig.concurrencyPerKey]: limitOf(settings.concurrencyPerKey),
-      [QueueConfig.rateLimitMax]: limitOf(settings.rateLimit && settings.rateLimit.max),
-      [QueueConfig.rateLimitPerMs]: settings.rateLimit?.perMs,
+      [QueueConfig.rateLimitMax]: limitOf(rateLimit && rateLimit.max),
+      [QueueConfig.rateLimitPerMs]: rateLimit?.perMs,
       [QueueConfig.deadLetterTopic]:
         settings.deadLetterTopic === null ? "" : settings.deadLetterTopic,
     }),
@@ -139,6 +152,14 @@ export async function declareQueue(
   const orderBy = response.isOrdered ? "key" : "none";
   const safety = { allowCompaction: response.allowsCompaction, holdsJobs: isHeld };
   return { topic, group, partitions, ...retries, orderBy, ...safety, ...jobSettingsOf(response) };
+}
+
+function rateLimitOf(coordinator: Endpoint, limit: QueueSettings["rateLimit"]) {
+  if (typeof limit !== "string") return limit;
+  const rate = rateOf(limit);
+  if (rate !== null) return rate;
+  const message = `the rate limit must be like ${rateExamples}, not ${JSON.stringify(limit)}`;
+  throw coordinator.errorOf(ErrorCode.INVALID_CONFIG, "", message);
 }
 
 /** Call before a worker's first fetch from the topic. Apache Kafka keeps its own defaults. */

@@ -4,6 +4,7 @@ import { type Admin, type DeclaredQueue, KafkaError, type QueueSummary } from ".
 import { formatLimits } from "../text/job_summary.ts";
 import { plural } from "../text/plural.ts";
 import { formatBackoff, formatKeeping } from "../text/queue_summary.ts";
+import { rateExamples, rateOf } from "../text/units.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { parseCount, parseDuration, parsePair } from "./format.ts";
@@ -22,6 +23,7 @@ export interface DeclareOptions {
   readonly orderBy?: "key" | "none";
   readonly allowCompaction?: boolean;
   readonly allowExpiry?: boolean;
+  readonly repeatAfterCrash?: boolean;
   readonly trackJobs?: boolean;
   readonly fairBy?: "key" | "none";
   readonly concurrency?: string;
@@ -35,10 +37,9 @@ export async function setPaused(target: Target, group: string, verb: "pause" | "
 }
 
 function parseRateLimit(text: string) {
-  const [, max, duration] = /^([^/]+)\/([^/]+)$/.exec(text) ?? [];
-  if (max === undefined || duration === undefined)
-    throw usageError(`--rate-limit must be like 100/1m, or none, not "${text}"`);
-  return { max: parseCount(max, "--rate-limit", 1), perMs: parseDuration(duration) };
+  const rate = rateOf(text);
+  if (rate !== null) return rate;
+  throw usageError(`--rate-limit must be like ${rateExamples}, or none, not "${text}"`);
 }
 
 export async function retry(
@@ -80,6 +81,7 @@ export async function declare(
     orderBy: options.orderBy,
     allowCompaction: options.allowCompaction,
     allowExpiry: options.allowExpiry,
+    repeatAfterCrash: options.repeatAfterCrash,
     trackJobs: options.trackJobs,
     fairBy: options.fairBy,
     concurrency: limit(options.concurrency, (text) => parseCount(text, "--concurrency", 1)),
@@ -106,6 +108,7 @@ function settingRows(queue: DeclaredQueue) {
     ["Attempts", queue.attempts],
     ["Backoff", formatBackoff(queue)],
     ["Dead letters", queue.deadLetterTopic ?? "none; failed jobs are dropped"],
+    ...(queue.repeatAfterCrash ? [] : ([["After a crash", "jobs are not repeated"]] as const)),
     ...(queue.trackJobs
       ? ([
           ["Tracks jobs", "yes"],

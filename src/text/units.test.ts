@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { exactDuration, msOf, roughDuration, withoutUnit } from "./units.ts";
+import { exactDuration, msOf, rateOf, roughDuration, withoutUnit } from "./units.ts";
 
 test.each([
   ["retention.ms", "7d", "604800000"],
@@ -60,3 +60,20 @@ test("text: an exact duration reads back as the same number", () => {
   expect(values.map(exactDuration)).toEqual(["0s", "1s500ms", "15m", "1d12h1ms"]);
   expect(values.map((ms) => msOf(exactDuration(ms)))).toEqual(values);
 });
+
+test.each([
+  ["10/s", 10, 1000],
+  ["100/m", 100, 60_000],
+  ["100 / min", 100, 60_000],
+  ["1000/hour", 1000, 3_600_000],
+  ["1000/day", 1000, 86_400_000],
+  ["5/1h30m", 5, 5_400_000],
+  ["3000/30d", 3000, 2_592_000_000],
+])("text: the rate %s is %d per %d ms", (text, max, perMs) =>
+  expect(rateOf(text)).toEqual({ max, perMs }),
+);
+
+test.each(["", "10", "10/", "/s", "0/s", "10/0s", "1.5/s", "10/1", "10/.5s", "10/month", "1/s/s"])(
+  "text: %p is no rate",
+  (text) => expect(rateOf(text)).toBeNull(),
+);

@@ -53,6 +53,17 @@ export function msOf(text: string): number | null {
   return end > 0 && end === trimmed.length ? Math.round(ms) : null;
 }
 
+/** Reads a count per duration, such as "10/s", "100/min" or "3000/30d". Returns null for anything else. */
+export function rateOf(text: string): { readonly max: number; readonly perMs: number } | null {
+  const [, digits, period = ""] = /^(\d{1,15}) ?\/ ?(.+)$/.exec(text.trim()) ?? [];
+  const max = Number(digits);
+  const perMs = msOf(/^[a-z]+$/.test(period) ? `1${period}` : period);
+  return max > 0 && perMs !== null && perMs > 0 ? { max, perMs } : null;
+}
+
+/** What `rateOf` reads, for an error message. */
+export const rateExamples = "10/s, 100/min or 3000/30d";
+
 /** Returns the bytes of "100", "64k", "1Gi", "10GiB" or "2GB", or null. */
 export function bytesOf(text: string): number | null {
   const [, digits, name = ""] =

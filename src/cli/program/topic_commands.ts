@@ -303,6 +303,8 @@ export function addQueue(program: Command): void {
         "with key, each key's jobs run one at a time and in order",
       ).choices(["key", "none"]),
     )
+    .option("--repeat-after-crash", "run a job again if it got no outcome (default)")
+    .option("--no-repeat-after-crash", "make a dead letter of such a job instead")
     .option("--track-jobs", "let jobs have IDs, priorities and results; needs one partition")
     .option("--no-track-jobs", "turn that off")
     .addOption(
@@ -315,7 +317,7 @@ export function addQueue(program: Command): void {
     .option("--concurrency-per-key <count>", "most jobs of one key that run at once, or none")
     .option(
       "--rate-limit <count/duration>",
-      "most jobs that start in any such time, as in 100/1m, or none",
+      "most jobs that start in any such time, as in 10/s or 3000/30d, or none",
     );
   declare.action(async (name: string) =>
     (await import("../queue.ts")).declare(globals(declare), format(declare), name, declare.opts()),

@@ -1,5 +1,6 @@
 // The options with which a topic or a queue is declared.
 
+import { rateExamples, rateOf } from "../../text/units.ts";
 import {
   fieldOf,
   flag,
@@ -15,11 +16,14 @@ import {
 
 const limit = int32From(1);
 const rateLimit: Rule = [
-  "an object such as { max: 100, perMs: 60000 }",
+  `an object such as { max: 100, perMs: 60000 }, or a text such as ${rateExamples}`,
   (value) =>
-    object[1](value) &&
-    Object.keys(new Object(value)).length === 2 &&
-    ["max", "perMs"].every((name) => limit[1](fieldOf(value, name))),
+    typeof value === "string"
+      ? rateOf(value) !== null
+      : object[1](value) &&
+        Object.keys(new Object(value)).length === 2 &&
+        limit[1](fieldOf(value, "max")) &&
+        integerFrom(1)[1](fieldOf(value, "perMs")),
 ];
 
 export const topicRules = {
@@ -37,6 +41,7 @@ export const queueRules = {
   orderBy: oneOf("key", "none"),
   allowCompaction: flag,
   allowExpiry: flag,
+  repeatAfterCrash: flag,
   trackJobs: flag,
   fairBy: oneOf("key", "none"),
   concurrency: orNull(limit),

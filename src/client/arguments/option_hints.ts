@@ -53,6 +53,7 @@ const advice: readonly (readonly [name: string, advice: string])[] = [
   ["enableIdempotence", 'a producer is idempotent with acks: "all", which is the default'],
   ["groupId", "the group is the first argument of topic.consume"],
   ["limiter", "pass rateLimit to declare, because the limit applies to all workers"],
+  ["maxStalledCount", "for 0, pass repeatAfterCrash: false to declare"],
   ["messages", "send each record with its own call, as in { topic, key, value }"],
   ["fromBeginning", 'give each assignment the field from, as in [{ topic, from: "earliest" }]'],
 ];

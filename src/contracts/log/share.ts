@@ -38,6 +38,7 @@ export const QueueConfig = {
   acquireMode: "pyralog.share.acquire.mode",
   allowsCompaction: "pyralog.share.allow.compaction",
   paused: "pyralog.share.paused",
+  repeatsAfterCrash: "pyralog.share.repeat.after.crash",
   /** The five configs after this one need it. */
   tracksJobs: "pyralog.share.track.jobs",
   fairBy: "pyralog.share.fair.by",
@@ -64,6 +65,10 @@ export function isArchiving({ state }: { readonly state: number }): boolean {
 
 /** The longest delay that a worker can choose for a retry: almost 25 days. */
 export const retryDelayMsMax = 0x7fffffff;
+
+/** The longest period of a rate limit, which is a leap year, and the longest below feature level 11. */
+export const ratePeriodMsMax = 366 * 86_400_000;
+export const shortRatePeriodMsMax = 0x7fffffff;
 
 /** In a load, this stands for any state that exists. */
 export const anyStateId = "*";

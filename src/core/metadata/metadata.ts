@@ -136,3 +136,4 @@ export { inheritedRetention, pauseRetention } from "./configs/recovered_retentio
 export { singleReplicaConfig } from "./configs/broker_configs.ts";
 export { isAwaitingReplicas } from "./image/single_replicas.ts";
 export { findRegistryProblem } from "./plan/internal_topics.ts";
+export { validateConfigLevels } from "./configs/topic_configs.ts";

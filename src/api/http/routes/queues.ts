@@ -20,7 +20,7 @@ import {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { queueStatuses } from "../../../text/queue_summary.ts";
 import { PostponeScope, progressBytesMax, resultBytesMax } from "../../../contracts/log/jobs.ts";
-import { AcknowledgeType, postponeType } from "../../../contracts/log/share.ts";
+import { AcknowledgeType, postponeType, ratePeriodMsMax } from "../../../contracts/log/share.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { acknowledgeReceipts, type Details, receiptPattern } from "../../gateway/groups/receipt.ts";
 import { Receive } from "../../gateway/groups/receive.ts";
@@ -76,7 +76,7 @@ const fairBy = Type.Union([Type.Literal("key"), Type.Literal("none")], {
 });
 const rateLimit = strictModel("RateLimit", {
   max: limit("The most jobs that start within any `perMs`, over all workers. 0 removes the limit."),
-  perMs: Type.Integer({ minimum: 1, maximum: 0x7fffffff }),
+  perMs: Type.Integer({ minimum: 1, maximum: ratePeriodMsMax }),
 });
 const declareBody = strictModel("DeclareQueueRequest", {
   group: Type.Optional(
@@ -116,6 +116,9 @@ const declareBody = strictModel("DeclareQueueRequest", {
   allowExpiry: option(
     "Lets this request succeed although retention may delete unfinished jobs. That is the case if the topic exists without the queue's hold, and the caller lacks AlterConfigs on it.",
   ),
+  repeatAfterCrash: option(
+    "With false, a job that was handed out and got no outcome becomes a dead letter instead of running again. A released job is still retried. Default true.",
+  ),
   trackJobs: option(
     "Lets jobs have IDs, priorities, results and progress. The topic must have one partition. The four fields after this one turn it on.",
   ),
@@ -137,6 +140,7 @@ const declared = model("Queue", {
   deadLetterTopic: nullable(Type.String(), "Null if the queue drops failed jobs."),
   allowCompaction: Type.Boolean(),
   isPaused: Type.Boolean(),
+  repeatAfterCrash: Type.Boolean(),
   trackJobs: Type.Boolean(),
   fairBy,
   concurrency: nullable(Type.Integer(), "null if there is no limit."),

@@ -32,6 +32,8 @@ const noSettings = {
   concurrencyPerKey: 0,
   rateLimitMax: 0,
   rateLimitPerMs: 0,
+  longRateLimitPerMs: 0,
+  repeatsAfterCrash: true,
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {

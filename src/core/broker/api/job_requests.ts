@@ -1,6 +1,7 @@
 // What the APIs about jobs have in common.
 
 import type { AlterJobsRequest } from "../../../../proto/kafka/1071_alter_jobs.ts";
+import { shortRatePeriodMsMax } from "../../../contracts/log/share.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
 
 /** The IDs and the key are views of the request, and its steps outlast those bytes. */
@@ -12,7 +13,7 @@ export function withOwnBytes<T extends Pick<AlterJobsRequest, "ids" | "key">>(re
 /** The `jobSettings` of DeclareQueue and ListQueues. */
 export function jobSettingsOf(rules: ShareRules) {
   const { isPaused, isTracked, isFair, concurrency, concurrencyPerKey, rateLimitMax } = rules;
-  const rateLimitPerMs = rateLimitMax === 0 ? 0 : rules.rateLimitPerMs;
+  const perMs = rateLimitMax === 0 ? 0 : rules.rateLimitPerMs;
   return {
     isPaused,
     isTracked,
@@ -20,6 +21,8 @@ export function jobSettingsOf(rules: ShareRules) {
     concurrency,
     concurrencyPerKey,
     rateLimitMax,
-    rateLimitPerMs,
+    rateLimitPerMs: Math.min(perMs, shortRatePeriodMsMax),
+    longRateLimitPerMs: perMs > shortRatePeriodMsMax ? perMs : 0,
+    repeatsAfterCrash: rules.repeatsAfterCrash,
   };
 }

@@ -1,6 +1,7 @@
 // Group configs and client metrics subscription configs, as Kafka 4.4 defines them. Broker configs
 // bound the values in `boundedGroupConfigs`. The others must stay within the default bounds of Kafka.
 
+import { ratePeriodMsMax } from "../../../contracts/log/share.ts";
 import {
   any,
   atLeast,
@@ -31,6 +32,7 @@ const withoutSynonym: ReadonlySet<string> = new Set([
   "pyralog.share.paused",
   "pyralog.share.rate.limit.max",
   "pyralog.share.rate.limit.per.ms",
+  "pyralog.share.repeat.after.crash",
   "pyralog.share.retry.backoff.max.ms",
   "pyralog.share.retry.backoff.ms",
   "pyralog.share.track.jobs",
@@ -158,10 +160,17 @@ export const groupConfigs: readonly ConfigSpec[] = [
   ),
   define(
     "pyralog.share.rate.limit.per.ms",
-    "int",
+    "long",
     "1000",
-    atLeast(1),
-    "The period of pyralog.share.rate.limit.max.",
+    between(1, ratePeriodMsMax),
+    "The period of pyralog.share.rate.limit.max, up to 366 days.",
+  ),
+  define(
+    "pyralog.share.repeat.after.crash",
+    "boolean",
+    "true",
+    any,
+    "Whether a job is delivered again after a delivery without an outcome. If false, it becomes a dead letter.",
   ),
   define(
     "pyralog.share.retry.backoff.max.ms",

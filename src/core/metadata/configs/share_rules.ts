@@ -29,6 +29,7 @@ export function parseShareRules(text: (name: string) => string, bounded: (name: 
     isOrdered,
     isExact,
     isPaused: text(QueueConfig.paused).toLowerCase() === "true",
+    repeatsAfterCrash: text(QueueConfig.repeatsAfterCrash).toLowerCase() !== "false",
     isTracked,
     isFair: text(QueueConfig.fairBy) === "key",
     concurrency: Number(text(QueueConfig.concurrency)),

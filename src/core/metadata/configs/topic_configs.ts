@@ -4,7 +4,7 @@
 
 import { resultGroupsConfig } from "../../../contracts/log/results.ts";
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
-import { QueueConfig } from "../../../contracts/log/share.ts";
+import { QueueConfig, shortRatePeriodMsMax } from "../../../contracts/log/share.ts";
 import {
   keyBoundariesConfig,
   keyBoundariesPattern,
@@ -540,6 +540,7 @@ export const featureConfigs: ReadonlySet<string> = new Set([
   QueueConfig.allowsCompaction,
   QueueConfig.deadLetterSources,
   QueueConfig.paused,
+  QueueConfig.repeatsAfterCrash,
   QueueConfig.tracksJobs,
   QueueConfig.fairBy,
   QueueConfig.concurrency,
@@ -565,14 +566,19 @@ export const release11Configs = [
   keyErasureConfig,
   keyBoundariesConfig,
   keyCompactedConfig,
+  QueueConfig.repeatsAfterCrash,
 ];
 
-/** Returns an error message if these topic or broker configs need a higher feature level, otherwise null. */
+/** Returns an error message if these configs need a higher feature level, otherwise null. */
 export function validateConfigLevels(
   level: number,
   configs: ReadonlyMap<string, string>,
 ): string | null {
-  const name = release11Configs.find((each) => level < release11Level && configs.has(each));
+  if (level >= release11Level) return null;
+  const name =
+    Number(configs.get(QueueConfig.rateLimitPerMs)) > shortRatePeriodMsMax
+      ? "a rate limit with a period of more than 24 days"
+      : release11Configs.find((each) => configs.has(each));
   if (name === undefined) return null;
   return `${name} needs feature level ${release11Level}; run "pyralog cluster upgrade finalize"`;
 }

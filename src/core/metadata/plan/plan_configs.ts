@@ -293,7 +293,11 @@ function validateValues(
     }
     case "group":
       if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The group ID is empty");
-      return invalid(ErrorCode.INVALID_CONFIG, image.configs.validateGroupConfigs(after));
+      return invalid(
+        ErrorCode.INVALID_CONFIG,
+        image.configs.validateGroupConfigs(after) ??
+          validateConfigLevels(image.featureLevel, after),
+      );
     case "client-metrics":
       if (change.name === "")
         return invalid(ErrorCode.INVALID_REQUEST, "The subscription name is empty");

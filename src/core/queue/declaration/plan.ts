@@ -19,6 +19,7 @@ import {
   ConfigResource,
   isInternalTopic,
   needsTracking,
+  validateConfigLevels,
   validateTopicName,
 } from "../../metadata/metadata.ts";
 import { validateDeadLetterName, validateDeadLetterTopic } from "../dead_letter_topic.ts";
@@ -192,6 +193,9 @@ export function validateDeclaration(
   // A queue that was never ordered stores no config for it.
   if (changes.get(QueueConfig.order) === "none" && !own.has(QueueConfig.order))
     changes.delete(QueueConfig.order);
+  // Nor does one that has always repeated jobs, which needs no feature level.
+  const repeats = QueueConfig.repeatsAfterCrash;
+  if (changes.get(repeats) === "true" && !own.has(repeats)) changes.delete(repeats);
   const allowed = given.get(QueueConfig.allowsCompaction) ?? own.get(QueueConfig.allowsCompaction);
   const partitioner = valuesOf(request.topicConfigs).get(keyPartitionerConfig)?.trim();
   if (isOrdered(queue, request) && (partitioner ?? "murmur2") !== "murmur2")
@@ -199,6 +203,7 @@ export function validateDeclaration(
   const topicConfigs = topicConfigsAfter(queue, request);
   const problem =
     image.configs.validateGroupConfigs(new Map([...own, ...changes])) ??
+    validateConfigLevels(image.featureLevel, changes) ??
     image.configs.validateTopicConfigs(topicConfigs) ??
     validateUnerasable(queue, topicConfigs) ??
     (isTracked(new Map([...own, ...changes])) ? validateTracking(queue, request) : null) ??
