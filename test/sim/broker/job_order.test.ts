@@ -257,7 +257,7 @@ test("job order: health names the leader that the other one waits for, and nothi
   expect(delay(cluster, [{ id: "b", ms: hour }])).toMatchObject({
     errorCode: ErrorCode.REQUEST_TIMED_OUT,
   });
-  cluster.tick(1000, 500);
+  cluster.tick(6000, 500);
   const problems = [
     ...queueProblems(queueLeader.node.broker),
     ...delayProblems(delayLeader.node.broker),
