@@ -142,6 +142,16 @@ test("erasure: a key is hidden at once, then removed, and then in no file", () =
   expect(ledger.wait(1000).status("a")).toMatchObject({ state: "erased", waitsFor: null });
 });
 
+test("erasure: the first page of a long history starts at the marker", () => {
+  const ledger = new Ledger().create();
+  for (let i = 0; i < 10; i += 1) ledger.write("a=secret b=1 c=1 d=1 e=1 f=1 g=1 h=1 i=1 j=1 k=1 l=1 m=1 n=1 o=1 p=1 q=1 r=1 s=1 t=1");
+  ledger.erase("a");
+  const firstPageOf = (key: string) => ledger.fetch(0, { key: Buffer.from(key), maxBytes: 1 })?.records;
+  ledger.wait(3000);
+  expect(firstPageOf("a")).toMatchObject([{ offset: 200, isMarker: true }]);
+  expect(firstPageOf("b")).toMatchObject([{ offset: 1 }]);
+});
+
 test("erasure: only the leader serves a read of a key", () => {
   const ledger = new Ledger(3).create();
   ledger.write("a=secret");

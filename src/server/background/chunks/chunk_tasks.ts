@@ -27,6 +27,9 @@ const temporarySuffix = ".tmp";
 /** An empty file beside a chunk that has failed a read. */
 const markerSuffix = ".corrupt";
 
+/** Each holds 32 KiB for a chunk of 64 MiB. */
+const keptReadersMax = 128;
+
 interface Pass {
   readonly records: RecordFilter;
   writer: ChunkWriter;
@@ -38,6 +41,8 @@ export class ChunkTasks {
   readonly #files: ChunkFiles;
   readonly #recordsBytesMax: number;
   readonly #passes = new Map<number, Pass>();
+  /** By file name, least recently used first. */
+  readonly #readers = new Map<string, ChunkReader>();
 
   /** `recordsBytesMax` limits the decompressed size of a batch. */
   constructor(files: ChunkFiles, recordsBytesMax = decompressedBatchBytesMax) {
@@ -181,9 +186,23 @@ export class ChunkTasks {
       return this.#scan(chunk, (reader) =>
         reader.lookUp(query.kind, query.value, query.from, this.#recordsBytesMax),
       );
-    const reader = new ChunkReader(this.#files, chunk);
-    if (query.kind === "producers") return reader.producers();
+    if (query.kind === "producers") return new ChunkReader(this.#files, chunk).producers();
+    const reader = query.bytesMax <= 1 ? this.#keptReader(chunk) : new ChunkReader(this.#files, chunk);
     return reader.batches(query.from, query.bytesMax);
+  }
+
+  /**
+   * A read by key takes single batches, and the index of a chunk costs more to load than one of its blocks.
+   * A chunk never changes, and a reader holds no file open, so a kept one still finds a deleted file absent.
+   */
+  #keptReader(chunk: ChunkName): ChunkReader {
+    const name = chunkFileName(chunk);
+    const reader = this.#readers.get(name) ?? new ChunkReader(this.#files, chunk);
+    this.#readers.delete(name);
+    this.#readers.set(name, reader);
+    const [oldest = ""] = this.#readers.keys();
+    if (this.#readers.size > keptReadersMax) this.#readers.delete(oldest);
+    return reader;
   }
 
   /** Gives `use` a reader that frees each block at the next read, so the result must be a copy. */
