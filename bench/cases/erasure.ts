@@ -52,7 +52,7 @@ async function measureErasure(target: Target, client: Client, options: Options):
 
   const eraseMs: number[] = [];
   // The first call also opens connections, and gets a producer ID.
-  await topic.erase({ key: "nobody" });
+  await topic.erase({ key: "unknown" });
   for (let account = 0; account < erasedCount; account += 1) {
     const startMs = performance.now();
     await topic.erase({ key: `a${account}` });

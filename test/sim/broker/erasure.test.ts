@@ -144,9 +144,13 @@ test("erasure: a key is hidden at once, then removed, and then in no file", () =
 
 test("erasure: the first page of a long history starts at the marker", () => {
   const ledger = new Ledger().create();
-  for (let i = 0; i < 10; i += 1) ledger.write("a=secret b=1 c=1 d=1 e=1 f=1 g=1 h=1 i=1 j=1 k=1 l=1 m=1 n=1 o=1 p=1 q=1 r=1 s=1 t=1");
+  for (let i = 0; i < 10; i += 1)
+    ledger.write(
+      "a=secret b=1 c=1 d=1 e=1 f=1 g=1 h=1 i=1 j=1 k=1 l=1 m=1 n=1 o=1 p=1 q=1 r=1 s=1 t=1",
+    );
   ledger.erase("a");
-  const firstPageOf = (key: string) => ledger.fetch(0, { key: Buffer.from(key), maxBytes: 1 })?.records;
+  const firstPageOf = (key: string) =>
+    ledger.fetch(0, { key: Buffer.from(key), maxBytes: 1 })?.records;
   ledger.wait(3000);
   expect(firstPageOf("a")).toMatchObject([{ offset: 200, isMarker: true }]);
   expect(firstPageOf("b")).toMatchObject([{ offset: 1 }]);
@@ -177,7 +181,7 @@ test("erasure: a read of a key finds its marker without an index, and never skip
     expect(ledger.describe(["b"]).errorCode).toBe(ErrorCode.OFFSET_NOT_AVAILABLE);
   }
   ledger.leader.machine.drive.chunks.isFull = false;
-  expect(ledger.wait(5000).erasuresOf(["b", "c", "nobody"])).toMatchObject([
+  expect(ledger.wait(5000).erasuresOf(["b", "c", "unknown"])).toMatchObject([
     { markerOffset: 121 },
     { markerOffset: -1, hasRecords: true },
     { markerOffset: -1, hasRecords: false },
@@ -236,7 +240,9 @@ test("erasure: the object in which a pass ends is replaced too", () => {
   ledger.write("a=secret");
   ledger.erase("a");
   ledger.wait(5000).write("b=1");
-  expect(ledger.wait(4000).cluster.image.remoteLogOf(ledger.slot).chunks).toMatchObject([{ end: 3 }]);
+  expect(ledger.wait(4000).cluster.image.remoteLogOf(ledger.slot).chunks).toMatchObject([
+    { end: 3 },
+  ]);
   ledger.awaitState("a", "removed");
   expect([image.prefixOf(ledger.slot).end, image.remoteEndOf(ledger.slot)]).toEqual([2, 3]);
   ledger.awaitState("a", "erased");

@@ -1,4 +1,4 @@
-// What the clients of an erasable partition were told, and the invariants that follow from it (ADR 415).
+// The acknowledged writes of an erasable partition, and the invariants that follow from them (ADR 415).
 //
 // F1. Apart from retention, a committed record is missing only if a later marker has its key.
 // F2. A key's last marker stays until the log start offset passes it.
@@ -68,7 +68,7 @@ export class Model {
     for (const { offset, key, value, isMarker } of replay.records) {
       const known = expected.get(offset);
       if (isMarker && known?.isMarker !== true)
-        fail(`F6: nobody erased ${key} at offset ${offset}`);
+        fail(`F6: no client erased ${key} at offset ${offset}`);
       if (known?.key !== key || known.value !== value) fail(`offset ${offset} has another record`);
     }
     for (const { offset, key, isMarker } of committed) {

@@ -220,7 +220,7 @@ export const apiRules: Rules = {
     changesGroup: true,
   },
   ConfirmJobs: { ...onTopic("Write"), isRepeatable: true },
-  // Delete is sufficient too, because whoever erases a key must see that its marker has taken effect.
+  // Delete is sufficient too, because the client that erases a key must see that its marker has taken effect.
   DescribeErasures: { each: { Topic: "Read" }, isRepeatable: true },
   DescribeDelays: { ...onTopic("Describe"), isRepeatable: true },
   LookUpDelayed: { ...onTopic("Read"), isRepeatable: true, usesRecords: true },

@@ -187,7 +187,8 @@ export class ChunkTasks {
         reader.lookUp(query.kind, query.value, query.from, this.#recordsBytesMax),
       );
     if (query.kind === "producers") return new ChunkReader(this.#files, chunk).producers();
-    const reader = query.bytesMax <= 1 ? this.#keptReader(chunk) : new ChunkReader(this.#files, chunk);
+    const reader =
+      query.bytesMax <= 1 ? this.#keptReader(chunk) : new ChunkReader(this.#files, chunk);
     return reader.batches(query.from, query.bytesMax);
   }
 
