@@ -67,7 +67,7 @@ test.concurrent(
     const [first, second] = requests.mock.calls
       .flatMap(([api, , request]) => (api.name === "Fetch" ? [request as FetchRequest] : []))
       .filter(({ topics }) => topics[0]?.topic === "sized");
-    expect(first?.maxBytes).toBe(2 ** 24);
+    expect(first?.maxBytes).toBe(2 ** 20);
     expect(second?.maxBytes).toBeLessThan(2 ** 20);
   },
   timeoutMs,
