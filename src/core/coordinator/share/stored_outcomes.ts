@@ -1,6 +1,6 @@
 // The pages of outcomes that one shard has. They do not count toward the memory of their groups, but toward
 // the node's share for outcomes, and the shard drops the oldest when that is full (ADR 405). The queue's
-// leader is not told. If it saves such a page again, its next load finds the gap after that page.
+// leader does not learn of that. If it saves such a page again, its next load finds the gap after that page.
 
 import {
   isOutcomesPage,
@@ -27,7 +27,7 @@ interface Shard {
   execute(plan: (operation: Operation) => void): void;
 }
 
-/** The newest results are usually on their way to the results topic, so they outlast old outcomes. */
+/** The newest results are usually about to move to the results topic, so they outlast old outcomes. */
 const resultBytesMin = 64 * 1024;
 
 function bytesOf(page: Uint8Array | undefined): number {

@@ -8,6 +8,8 @@ import type { IdOrder } from "./tracked/id_order.ts";
 import type { IdDigest } from "./tracked/job_options.ts";
 import type { Outcomes } from "./tracked/outcomes.ts";
 
+export { type AwaitedResults, type HeldResult, resultKeyOf } from "./tracked/held_results.ts";
+
 export interface TrackedJobs {
   /** The queue has decided on every job below this offset. */
   readonly scanOffset: number;

@@ -33,7 +33,7 @@ import type { ShareRules } from "../../metadata/metadata.ts";
 import type { StoredPage } from "./backoff_page.ts";
 import { Backoffs } from "./backoffs.ts";
 import { isBackedUp, ResultWriter } from "./result_writer.ts";
-import type { AwaitedResults } from "../select/tracked/held_results.ts";
+import type { AwaitedResults } from "../select/tracked_jobs.ts";
 import { logPartition } from "../../partition/partition.ts";
 import { isLastSuspect } from "../attempt.ts";
 import { type Selector, selectorKindOf, storesLocks } from "../select/selector.ts";

@@ -7,8 +7,7 @@ import type { Slot } from "../../../base/ids.ts";
 import { release11Level } from "../../../contracts/operations/features.ts";
 import { buildBatch, type NewRecord } from "../../../wire/records.ts";
 import { logPartition } from "../../partition/partition.ts";
-import { type HeldResult, resultKeyOf } from "../select/tracked/held_results.ts";
-import type { TrackedJobs } from "../select/tracked_jobs.ts";
+import { type HeldResult, resultKeyOf, type TrackedJobs } from "../select/tracked_jobs.ts";
 import type { ShareHost } from "../share_host.ts";
 import { appendResults, openResultsTopic, type ResultsProblem } from "./result_topic.ts";
 

@@ -71,7 +71,7 @@ function stateAt(view: DataView, at: number): number {
 export class Outcomes {
   /**
    * Where the held results go. While they are `moving`, they leave before a save, so they do not count toward
-   * the size of a page. While they are `delayed`, they stay for now. Otherwise the oldest ones are given up.
+   * the size of a page. While they are `delayed`, they all stay. Otherwise the oldest ones are given up.
    */
   resultFlow: "moving" | "delayed" | "none" = "none";
   /** Called with the `id` of each job that finishes. */
