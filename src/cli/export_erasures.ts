@@ -4,11 +4,9 @@
 // from a later partition would then erase the key's newer records from an earlier one. So the export writes
 // all markers of a key together, before any record of the key.
 
-import { viewOf } from "../base/arrays.ts";
 import type { Assignment, Client, ConsumedRecord } from "../client/client.ts";
-import { recordsOf } from "../client/internal.ts";
+import { hasMarkers, recordsOf } from "../client/internal.ts";
 import { keyTextOf } from "../record_codec/record_codec.ts";
-import { isErasureBatch } from "../wire/erasure_markers.ts";
 
 type PlacedRecord = readonly [partition: number, record: ConsumedRecord];
 
@@ -22,7 +20,7 @@ export class ExportedErasures {
     const erasures = new ExportedErasures();
     const options = { untilEnd: true, isolation: "read_committed" } as const;
     for await (const fetched of client.consumer(assignments, options).fetchedBatches()) {
-      if (!isErasureBatch(viewOf(fetched.batch), 0)) continue;
+      if (!hasMarkers(fetched)) continue;
       // A view would keep its whole response in memory.
       for (const marker of recordsOf({ ...fetched, batch: new Uint8Array(fetched.batch) }))
         if (marker.key !== null)

@@ -5,7 +5,7 @@ export { compressBatch } from "./records/compression.ts";
 export { Consumer } from "./consumer/consumer.ts";
 export { toDelayed } from "./delays/delayed_sends.ts";
 export { isTransient } from "./errors.ts";
-export { type FetchedBatch, recordsOf } from "./records/fetched_batch.ts";
+export { type FetchedBatch, hasMarkers, recordsOf } from "./records/fetched_batch.ts";
 export { commitOffsets } from "./group/group_offsets.ts";
 export { nextFetchBytes } from "./network/fetch_size.ts";
 export { backoffMs, gapsOf, Network, networkOptionsOf } from "./network/network.ts";

@@ -13,6 +13,7 @@ import {
   type RecordCursor,
 } from "../../wire/batch.ts";
 import { crc32c } from "../../wire/crc32c.ts";
+import { isErasureBatch } from "../../wire/erasure_markers.ts";
 import { readRecords } from "../../wire/records.ts";
 import { DecodeRejection } from "../../wire/rejection.ts";
 import { CorruptBatchError, decompressSection } from "./compression.ts";
@@ -40,6 +41,11 @@ export function recordsOf(fetched: FetchedBatch, key?: Uint8Array): readonly Con
   const all = decodeBatch(location, batch, key && ((_, cursor) => cursor.isKey(key)));
   const isInRange = (all[0]?.offset ?? from) >= from && (all.at(-1)?.offset ?? from) < to;
   return isInRange ? all : all.filter(({ offset }) => offset >= from && offset < to);
+}
+
+/** Whether the batch's records are erasure markers. */
+export function hasMarkers({ batch }: FetchedBatch): boolean {
+  return isErasureBatch(viewOf(batch), 0);
 }
 
 /** `location` names the batch in errors. @throws CorruptBatchError */

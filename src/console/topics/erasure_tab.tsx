@@ -27,7 +27,7 @@ function TurnOn({ topic }: { readonly topic: string }) {
   return (
     <Card title="Erase a key" actions={action}>
       <Empty title="Erasure is off for this topic">
-        Turn it on to delete all records of one key, such as those of a customer.
+        Turn it on to delete all records of one key, for example when a customer asks for that.
       </Empty>
     </Card>
   );
