@@ -35,6 +35,8 @@ function drawOwnParameters(random: SimRandom, overrides: Overrides) {
     /** The share of the messages between the leaders and the coordinator that are late. */
     latePerMille: random.pick([0, 50, 150, 300]),
     lateMsMax: random.pick([30, 100, 300]),
+    /** The share of the late messages that also arrive on time. */
+    repeatPerMille: 200,
     thinkMs: random.pick([15, 40]),
     durationMs: 1500,
   };
@@ -47,7 +49,8 @@ function drawOwnParameters(random: SimRandom, overrides: Overrides) {
 type OwnParameters = ReturnType<typeof drawOwnParameters>;
 
 /** A late message also arrives if its sender has crashed, and is sometimes repeated. */
-function delayMessages(scenario: Scenario, { latePerMille, lateMsMax }: OwnParameters): void {
+function delayMessages(scenario: Scenario, parameters: OwnParameters): void {
+  const { latePerMille, lateMsMax, repeatPerMille } = parameters;
   const { cluster, random } = scenario;
   const patch = (thread: DataThread): void => {
     const transmit = thread.transmit.bind(thread);
@@ -55,7 +58,7 @@ function delayMessages(scenario: Scenario, { latePerMille, lateMsMax }: OwnParam
       const mayBeLate = scenario.areFaultsInjected && lateTypes.includes(parts[0]?.[0] ?? -1);
       if (!mayBeLate || !random.chance(latePerMille)) return transmit(to, parts);
       const message = new Uint8Array(Bun.concatArrayBuffers([...parts]));
-      if (random.chance(200)) transmit(to, parts);
+      if (random.chance(repeatPerMille)) transmit(to, parts);
       const receiver = cluster.node(to).process?.data;
       scenario.count("lateMessages");
       receiver?.loop.schedule(random.below(lateMsMax), () =>
@@ -63,7 +66,7 @@ function delayMessages(scenario: Scenario, { latePerMille, lateMsMax }: OwnParam
       );
     };
   };
-  const { createDataThread } = cluster.options;
+  const createDataThread = cluster.options.createDataThread.bind(cluster.options);
   cluster.options.createDataThread = (node, settings) => {
     const thread = createDataThread(node, settings);
     patch(thread);

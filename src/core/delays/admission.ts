@@ -34,7 +34,7 @@ import {
 } from "../../wire/records.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import type { DelayState } from "./delay_state.ts";
-import { type Kept, placeholderOf, yieldsToWaiting } from "./kept_records.ts";
+import { type Kept, fillerOf, yieldsToWaiting } from "./kept_records.ts";
 import { idText } from "./open_transactions.ts";
 import { type DeclarationScope, declare, type Schedule } from "./schedules.ts";
 
@@ -110,7 +110,7 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
     const yields = scope.keepsWaiting && schedule === null && yieldsToWaiting(record.headers);
     const kept = yields ? waiting.find(id, stored) : null;
     const place = schedule === null ? scope.place : null;
-    stored[index] = kept === null ? withHeaders(sent, timing, place) : placeholderOf(kept);
+    stored[index] = kept === null ? withHeaders(sent, timing, place) : fillerOf(kept);
     if (kept === null) addedBytes += size;
     isChanged ||= stored[index] !== sent;
   }

@@ -49,9 +49,9 @@ import { DelayPartition } from "./delay_partition.ts";
 import { appendDue } from "./deliveries.ts";
 import {
   keptTimesOf,
-  mayHavePlaceholders,
-  placeholdersIn,
-  readPlaceholders,
+  mayHaveFillers,
+  fillersIn,
+  readFillers,
 } from "./kept_records.ts";
 import { serveQueue } from "./queue_requests.ts";
 import { plural } from "../../text/plural.ts";
@@ -276,11 +276,11 @@ export class Delays implements PartitionFeature, SharedDelays {
     const { log, state } = partition;
     const scheduleTimes = scheduleTimesOf(state, batch);
     const length = batchRecordsCount(viewOf(batch), 0);
-    const stored = retriedBase === null ? placeholdersIn(batch) : null;
-    if (stored ? stored.size === 0 : !mayHavePlaceholders(batch)) return done(scheduleTimes);
+    const stored = retriedBase === null ? fillersIn(batch) : null;
+    if (stored ? stored.size === 0 : !mayHaveFillers(batch)) return done(scheduleTimes);
     function* steps(): Steps<number[]> {
-      const placeholders = stored ?? (yield* readPlaceholders(log, retriedBase ?? 0));
-      const kept = yield* keptTimesOf(log, placeholders);
+      const fillers = stored ?? (yield* readFillers(log, retriedBase ?? 0));
+      const kept = yield* keptTimesOf(log, fillers);
       return Array.from({ length }, (_, i) => kept.get(i) ?? scheduleTimes?.[i] ?? -1);
     }
     partition.run(steps(), done);

@@ -27,7 +27,7 @@ export interface HeldWrite {
   /** Null for a cancel request. */
   readonly batch: Uint8Array | null;
   /** The IDs that a cancel request would end now. */
-  canceledIds?(): readonly Uint8Array[];
+  readonly canceledIds?: () => readonly Uint8Array[];
   /** Called once. On NONE, it must append at once. */
   resume(code: number): void;
 }

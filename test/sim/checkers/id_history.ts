@@ -155,7 +155,11 @@ class Replay {
   close(call: Call): void {
     this.keep((world) => isDoneIn(world, call));
     this.open.delete(call);
-    this.worlds = this.worlds.map(({ row, calls: { [call.id]: _, ...calls } }) => ({ row, calls }));
+    this.worlds = this.worlds.map(({ row, calls }) => {
+      const rest = { ...calls };
+      delete rest[call.id];
+      return { row, calls: rest };
+    });
   }
 
   /** A call that changes nothing takes effect as soon as it can, which spares most of the search. */
@@ -209,7 +213,7 @@ class Replay {
 export class IdHistory {
   readonly #id: string;
   readonly #now: () => number;
-  readonly #events: { readonly at: number; readonly text: string; run(replay: Replay): void }[] =
+  readonly #events: { readonly at: number; readonly text: string; run: (replay: Replay) => void }[] =
     [];
   readonly #open = new Set<Call>();
   #callCount = 0;

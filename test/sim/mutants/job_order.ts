@@ -10,6 +10,7 @@ const order = "src/core/queue/select/tracked/id_order.ts";
 const violation = /I1/;
 const calm = { idCount: 1, faults: "", moveMs: 0, thinkMs: 15, latePerMille: 0 };
 const late = { ...calm, latePerMille: 300, lateMsMax: 100, durationMs: 3000 };
+const repeated = { ...late, latePerMille: 1000, repeatPerMille: 1000, lateMsMax: 300 };
 
 export const jobOrderBugs: readonly PlantedBug[] = [
   {
@@ -24,7 +25,7 @@ export const jobOrderBugs: readonly PlantedBug[] = [
     description: "a job replaces a delayed job that was stored after it (order rule 2)",
     edits: [[served, "(places.get(text) ?? Infinity) > offset", "!places.has(text)"]],
     violation,
-    overrides: { ...late, lateMsMax: 300, operations: "produce" },
+    overrides: { ...repeated, operations: "produce" },
   },
   {
     name: "order-cancel-has-no-outcome",
@@ -62,12 +63,7 @@ export const jobOrderBugs: readonly PlantedBug[] = [
       [order, "epoch >= this.lastSync.epoch", "true"],
     ],
     violation,
-    overrides: {
-      ...late,
-      lateMsMax: 600,
-      latePerMille: 200,
-      operations: "cancelDelayed,tombstone",
-    },
+    overrides: { ...repeated, operations: "cancelDelayed,tombstone" },
   },
   {
     name: "order-delayed-skip-replaces",
@@ -78,7 +74,7 @@ export const jobOrderBugs: readonly PlantedBug[] = [
   },
   {
     name: "order-lookup-misses-due-job",
-    description: "a lookup does not wait for a job that is on its way to the queue (order rule 9)",
+    description: "a lookup does not wait for a job that is in flight to the queue (order rule 9)",
     edits: [[served, "if (!ids.every(isSingle))", "if (false)"]],
     violation,
     overrides: { ...late, operations: "" },

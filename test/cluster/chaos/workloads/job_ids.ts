@@ -125,5 +125,5 @@ async function start({ access, tasks, cleanup, seed }: Fixture): Promise<Workloa
 
 function viewOf(job: { readonly state: string; readonly value: unknown } | null): string {
   if (job === null || job.state === "canceled") return job?.state ?? "unknown";
-  return `${["waiting", "retrying"].includes(job.state) ? "queued" : job.state} ${job.value}`;
+  return `${["waiting", "retrying"].includes(job.state) ? "queued" : job.state} ${String(job.value)}`;
 }

@@ -4,14 +4,13 @@ import { JobState } from "../../../../contracts/log/jobs.ts";
 import type { StoredPage } from "../../store/backoff_page.ts";
 import { DroppedJobs } from "./dropped_jobs.ts";
 import { type IdDigest, none } from "./job_options.ts";
-import type { JobPlaces } from "./job_places.ts";
-import { Phase } from "./job_table.ts";
+import { type JobTable, Phase } from "./job_table.ts";
 import { Outcomes } from "./outcomes.ts";
 import type { Pages } from "./pages.ts";
 
 /** What the endings need of their selector. */
 interface Queue {
-  readonly table: () => JobPlaces["table"];
+  readonly table: () => JobTable;
   readonly isMemoryShort: () => boolean;
   /** While the scan replays jobs, the offset from which it still needs the dropped ones. Otherwise Infinity. */
   readonly replayedFrom: () => number;
