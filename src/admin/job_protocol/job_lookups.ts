@@ -6,8 +6,8 @@ import { idBytesOf, type JobHost, lookUpJobs, type StoredJob } from "./jobs.ts";
 
 interface Lookup {
   readonly id: string;
-  resolve(job: StoredJob | null): void;
-  reject(error: unknown): void;
+  readonly resolve: (job: StoredJob | null) => void;
+  readonly reject: (error: unknown) => void;
 }
 
 export class JobLookups {

@@ -47,12 +47,7 @@ import { defaultLimits, DelayLog, type SharedDelays } from "./delay_log.ts";
 import { DelayMemory } from "./delay_memory.ts";
 import { DelayPartition } from "./delay_partition.ts";
 import { appendDue } from "./deliveries.ts";
-import {
-  keptTimesOf,
-  mayHaveFillers,
-  fillersIn,
-  readFillers,
-} from "./kept_records.ts";
+import { keptTimesOf, mayHaveFillers, fillersIn, readFillers } from "./kept_records.ts";
 import { serveQueue } from "./queue_requests.ts";
 import { plural } from "../../text/plural.ts";
 

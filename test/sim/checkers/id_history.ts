@@ -213,8 +213,11 @@ class Replay {
 export class IdHistory {
   readonly #id: string;
   readonly #now: () => number;
-  readonly #events: { readonly at: number; readonly text: string; run: (replay: Replay) => void }[] =
-    [];
+  readonly #events: {
+    readonly at: number;
+    readonly text: string;
+    run: (replay: Replay) => void;
+  }[] = [];
   readonly #open = new Set<Call>();
   #callCount = 0;
   #mayBeBlocked = false;

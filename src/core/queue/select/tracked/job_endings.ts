@@ -10,7 +10,7 @@ import type { Pages } from "./pages.ts";
 
 /** What the endings need of their selector. */
 interface Queue {
-  readonly table: () => JobTable;
+  readonly table: () => Omit<JobTable, "add" | "remove" | "reserve" | "setPhase">;
   readonly isMemoryShort: () => boolean;
   /** While the scan replays jobs, the offset from which it still needs the dropped ones. Otherwise Infinity. */
   readonly replayedFrom: () => number;
