@@ -14,6 +14,7 @@ export * from "./groups.ts";
 export * from "./hanging_transactions.ts";
 export * from "./health.ts";
 export * from "./imports.ts";
+export * from "./job_protocol/dead_jobs.ts";
 export * from "./job_protocol/job_actions.ts";
 export * from "./job_protocol/job_sends.ts";
 export { JobLookups } from "./job_protocol/job_lookups.ts";

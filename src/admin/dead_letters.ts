@@ -1,8 +1,9 @@
-// The dead letters of a queue that still need action: those that no redrive has examined.
+// The dead letters of a queue that still need action: those that were neither sent back nor deleted.
 
 import { QueueConfig, redriveGroupSuffix } from "../contracts/log/share.ts";
 import type { OffsetRange } from "../contracts/operations/search.ts";
 import { describeConfigs } from "./configs.ts";
+import { queryDeadJobs } from "./dead_job_counts.ts";
 import { fetchOffsets, type GroupSummary } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
 import { requireQueue } from "./queues.ts";
@@ -13,11 +14,11 @@ import { Time } from "./start_position.ts";
 export interface PendingDeadLetters {
   /** Null if the queue drops failed jobs. */
   readonly topic: string | null;
-  /** The offsets in `ranges` that are neither in `sent` nor in the gap of a failover. If queues share the topic, they include the dead letters of the others. */
+  /** The group's dead jobs. While a node is still reading a shared topic, it can include those of other queues. */
   readonly count: number;
   /** What the next redrive examines, for each partition that has such offsets. */
   readonly ranges: OffsetRange[];
-  /** The parts of `ranges` that a redrive has selected already. */
+  /** The parts of `ranges` that were sent back or deleted. */
   readonly sent: OffsetRange[];
 }
 
@@ -53,6 +54,7 @@ export async function findDeadLetters(host: Host, group: string): Promise<Pendin
   const examined = PartitionMap.of(await commits);
   const ranges: OffsetRange[] = [];
   const sent: OffsetRange[] = [];
+  const logs = [];
   let count = 0;
   for (const partition of partitions) {
     const progress = new RedriveProgress();
@@ -62,9 +64,18 @@ export async function findDeadLetters(host: Host, group: string): Promise<Pendin
     const pending = progress.countBelow(end, host.gapsOf({ topic, partition }));
     count += pending;
     if (pending > 0) ranges.push({ partition, start: progress.offset, end });
+    logs.push({
+      partition,
+      start: progress.offset,
+      end,
+      offset: progress.offset,
+      metadata: progress.metadata,
+    });
     for (const run of progress.runs) if (run.end <= end) sent.push({ partition, ...run });
   }
-  return { topic, count, ranges, sent };
+  const query = { groupId: group, topic: null, logs };
+  const own = (await queryDeadJobs(host, count > 0 ? [query] : [])).get(query);
+  return { topic, count: own && own.unread >= 0 ? own.count + own.unread : count, ranges, sent };
 }
 
 /** Leaves out the groups in which the listed queues store the progress of their redrives. */

@@ -3,11 +3,11 @@
 import type { ListQueuesResponse } from "../../proto/kafka/1034_list_queues.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import type { QueueStatus } from "../text/queue_summary.ts";
+import { countDeadJobs } from "./dead_job_counts.ts";
 import type { Cluster, Endpoint } from "./endpoint.ts";
 import { diagnoseQueue } from "./lag_rules.ts";
 import { PartitionMap } from "./partition_map.ts";
 import { type DeclaredQueue, jobSettingsOf } from "./queues.ts";
-import { RedriveProgress } from "./redrive_progress.ts";
 import { countQueue } from "./share_groups.ts";
 
 /** A group that reads several topics has one summary for each. A count is null while its leader is unavailable. */
@@ -30,7 +30,7 @@ export interface QueueSummary extends DeclaredQueue {
   readonly running: number;
   /** Of the waiting and running jobs, those that have failed at least once. */
   readonly retrying: number;
-  /** The group's dead letters that have not been sent back. If it drops failed jobs, those since its last reset. */
+  /** Its dead letters that were neither sent back nor deleted. If it drops failed jobs, those since its last reset. */
   readonly dead: number | null;
   /** Jobs that were deleted before they were finished, since the last reset. */
   readonly deleted: number;
@@ -44,23 +44,25 @@ export interface QueueListing {
 }
 
 type Listed = ListQueuesResponse["groups"][number];
-type Logs = PartitionMap<ListQueuesResponse["deadLetterLogs"][number]>;
-type Redrives = ListQueuesResponse["redrives"];
 
 /** Lists the queues that the caller may describe, or only those whose topic or group has this name. */
 export async function listQueues(
-  cluster: Pick<Cluster, "eachNode">,
+  cluster: Cluster,
   name: string | null = null,
 ): Promise<QueueListing> {
   const { groups, logs, redrives, delays, isComplete } = await collect(cluster, name);
-  const queues = [...groups.values()].flatMap((group) => {
-    const dead = isComplete ? countDead(group, logs, redrives.get(group.groupId) ?? []) : null;
-    return group.topics
+  const listed = [...groups.values()].flatMap((group) =>
+    group.topics
       .filter((topic) => name === null || name === group.groupId || name === topic.name)
-      .map((topic) => {
-        const delayed = topic.hasDelays ? (delays.get(topic.name) ?? null) : 0;
-        return summarize(group, topic, dead, delayed);
-      });
+      .map((topic) => ({ group, topic })),
+  );
+  const counted = isComplete
+    ? listed.map(({ group, topic }) => ({ group, topic: topic.name }))
+    : [];
+  const dead = await countDeadJobs(cluster, counted, { logs, redrives });
+  const queues = listed.map(({ group, topic }, i) => {
+    const delayed = topic.hasDelays ? (delays.get(topic.name) ?? null) : 0;
+    return summarize(group, topic, dead[i] ?? null, delayed);
   });
   const compare = (a: string, b: string): number => Number(a > b) - Number(a < b);
   queues.sort((a, b) => compare(a.topic, b.topic) || compare(a.group, b.group));
@@ -69,13 +71,13 @@ export async function listQueues(
 
 /** The `count` of `findDeadLetters`, in one round trip. Null if it is unknown, or the queue drops failed jobs. */
 export async function countDeadLetters(
-  cluster: Pick<Cluster, "eachNode">,
+  cluster: Cluster,
   name: string,
 ): Promise<{ readonly topic: string; readonly count: number } | null> {
   const { groups, logs, redrives, isComplete } = await collect(cluster, name);
   const group = groups.get(name);
   if (group === undefined || !isComplete || group.deadLetterPartitionCount <= 0) return null;
-  const count = countUnexamined(group, logs, redrives.get(name) ?? []);
+  const [count = null] = await countDeadJobs(cluster, [{ group, topic: null }], { logs, redrives });
   return count === null ? null : { topic: group.deadLetterTopic, count };
 }
 
@@ -105,33 +107,6 @@ async function collect(cluster: Pick<Cluster, "eachNode">, name: string | null) 
 function needsUpgrade(node: Endpoint): Error {
   const message = "listing queues needs Pyralog 0.10.0 or later";
   return node.errorOf(ErrorCode.INVALID_REQUEST, "queues", message);
-}
-
-function countDead(group: Listed, logs: Logs, redrives: Redrives): number | null {
-  const { deadLetterTopic: topic, deadLetterPartitionCount, partitions } = group;
-  const { dead } = countQueue(partitions);
-  if (topic === "" || deadLetterPartitionCount <= 0) return dead;
-  const stored = countUnexamined(group, logs, redrives);
-  if (stored === null) return group.deadLetterProblem === "" ? null : dead;
-  const count = partitions.reduce((sum, { archiving }) => sum + archiving, stored);
-  // The offsets also cover the dead letters of the other groups.
-  return group.sharesDeadLetterTopic ? Math.min(count, dead) : count;
-}
-
-/** The offsets of the dead-letter topic that no redrive has examined. Null if a leader has not responded. */
-function countUnexamined(group: Listed, logs: Logs, redrives: Redrives): number | null {
-  const { deadLetterTopic: topic, deadLetterPartitionCount } = group;
-  const examined = PartitionMap.of(redrives);
-  let count = 0;
-  for (let partition = 0; partition < deadLetterPartitionCount; partition += 1) {
-    const log = logs.get({ topic, partition });
-    if (log === undefined) return null;
-    const progress = new RedriveProgress();
-    progress.addCommit(examined.get(log) ?? { offset: 0, metadata: "" });
-    progress.add(0, log.start);
-    count += progress.countBelow(log.end, log.gaps);
-  }
-  return count;
 }
 
 function summarize(

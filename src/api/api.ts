@@ -21,6 +21,8 @@ export function createNodeApi(node: ApiHost, loadConsole: LoadConsole): Api {
       return loadedRegistry(gateway);
     },
     currentSchemas: async () => (await loadRegistry(gateway)).current(),
+    serveDeadJobs: async (...request) =>
+      (await import("./records/dead_jobs/dead_jobs.ts")).serveDeadJobs(gateway, ...request),
     runSupervisorRequest: async (request) =>
       (await import("./supervisor_requests.ts")).execute(node.host, gateway, request),
     stop: () => gateway.stop(),

@@ -16,6 +16,7 @@ import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import type { RedriveResult } from "../api/http/app.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { count, parseCount } from "./format.ts";
+import { parseDeadLetter } from "./job.ts";
 import { parseTopicPartition } from "./topic.ts";
 import { formatDeletionEffect, formatJobEffect } from "../text/job_effect.ts";
 import { formatTrend } from "../text/lag_summary.ts";
@@ -187,30 +188,20 @@ export async function redrive(
     readonly yes?: boolean;
   },
 ): Promise<void> {
-  const [, partition, offset] = /^(\d{1,9}):(\d{1,15})$/.exec(deadLetter ?? "") ?? [];
-  if (deadLetter !== undefined && offset === undefined)
-    throw usageError(
-      `--dead-letter must be a partition and an offset, such as 0:17, not "${deadLetter}"`,
-    );
   if (deadLetter !== undefined && key !== undefined)
     throw usageError("--key and --dead-letter exclude each other");
   const json = {
     maxRecords: parseCount(number, "-n", 1),
     topics: topic,
     key,
-    ...(deadLetter !== undefined && {
-      deadLetter: { partition: Number(partition), offset: Number(offset) },
-    }),
+    deadLetter: deadLetter === undefined ? undefined : parseDeadLetter(deadLetter),
   };
   const letters =
     deadLetter === undefined
       ? `dead letters${key === undefined ? "" : ` with the key "${key}"`}`
       : `dead letter ${deadLetter}`;
   const address = await findHttpAddress(target);
-  await confirm(
-    `Append the ${letters} of ${name} to ${topic.join(", ") || "their topic"}? Every group will get them.`,
-    yes,
-  );
+  await confirm(`Append the ${letters} of ${name} to ${topic.join(", ") || "their topic"}?`, yes);
   const path = `/v1/groups/${encodeURIComponent(name)}/redrive`;
   const options = { method: "POST", json, timeoutMs: redriveTimeoutMs } as const;
   const { sent, remaining, ...rest } = await callApi<RedriveResult>(target, address, path, options);

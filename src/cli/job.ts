@@ -1,12 +1,16 @@
-// `pyralog job ...`: send, list, look up, retry, reject and cancel the jobs of a queue.
+// `pyralog job ...`: send, list, look up, retry, reject, cancel, redrive and delete the jobs of a queue.
 
 import {
   alterJobs,
+  type DeadJobSelection,
+  countDeadSelection,
+  deleteDeadJobs,
+  findJobs,
   type JobActionName,
   type JobOptions,
   type JobSelection,
-  listJobs,
   lookUpJob,
+  redriveDeadJobs,
   type StoredJob,
 } from "../admin/admin.ts";
 import type { Client } from "../client/client.ts";
@@ -14,6 +18,7 @@ import { jobsPerRequestMax } from "../contracts/log/jobs.ts";
 import { abbreviate } from "../text/abbreviate.ts";
 import { formatAttempt, formatDue, type JobStateName } from "../text/job_summary.ts";
 import { plural } from "../text/plural.ts";
+import { redriveNotes } from "../text/redrive_summary.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { count, parseCount, parseDuration } from "./format.ts";
@@ -112,16 +117,22 @@ export async function list(
   target: Target,
   format: Format,
   name: string,
-  flags: Flags & { readonly state?: JobStateName; readonly number: string },
+  flags: Flags & {
+    readonly state?: JobStateName;
+    readonly number: string;
+    readonly newest?: boolean;
+  },
 ): Promise<void> {
   const countMax = parseCount(flags.number, "-n", 1);
   const key = flags.key === undefined ? undefined : Buffer.from(flags.key);
+  const { state } = flags;
+  const order = flags.newest ? "newest" : "oldest";
   const rows: ReturnType<typeof asText>[] = [];
   const hasMore = await withClient(target, async (client) => {
     const { host, queue } = await open(client, name, flags);
     for (let after: string | undefined; ;) {
       const limit = Math.min(jobsPerRequestMax, countMax - rows.length);
-      const { jobs, next } = await listJobs(host, queue, { state: flags.state, key, limit, after });
+      const { jobs, next } = await findJobs(host, queue, { state, order, key, limit, after });
       rows.push(...jobs.map(asText));
       if (next === null || rows.length >= countMax) return next !== null;
       after = next;
@@ -139,6 +150,11 @@ export async function list(
     { header: "NEXT ATTEMPT", value: (row) => dueOf(row.nextAttemptAt ?? row.deliverAt) },
     { header: "BEHIND", value: ({ behind }) => behind },
     { header: "PRIORITY", value: ({ priority }) => priority ?? "-", wide: true },
+    {
+      header: "DEAD LETTER",
+      value: ({ deadLetter }) => (deadLetter ? positionOf(deadLetter) : "-"),
+      wide: true,
+    },
     { header: "ERROR", value: ({ error }) => oneLine(error ?? "-") },
     { header: "VALUE", value: ({ value }) => oneLine(value ?? "-"), wide: true },
   ]);
@@ -225,4 +241,60 @@ export async function alter(
     );
   const now = action === "retry" ? " now" : "";
   printMessage(`${pastForms[action]} ${plural(changedCount, "job")}${now}`);
+}
+
+interface DeadFlags extends Flags {
+  readonly deadLetter: readonly string[];
+  readonly all?: boolean;
+  readonly yes?: boolean;
+}
+
+export function parseDeadLetter(text: string) {
+  const [, partition, offset] = /^(\d{1,9}):(\d{1,15})$/.exec(text) ?? [];
+  if (offset !== undefined) return { partition: Number(partition), offset: Number(offset) };
+  throw usageError(`--dead-letter must be a partition and an offset, such as 0:17, not "${text}"`);
+}
+
+function deadSelectionOf(id: string | undefined, flags: DeadFlags): DeadJobSelection {
+  const choices = "an ID, --key, --offset, --dead-letter and --all";
+  const { deadLetter, all = false } = flags;
+  if (deadLetter.length === 0 && !all) return selectionOf(id, flags, choices);
+  if ((id ?? flags.key ?? flags.offset) !== undefined || (all && deadLetter.length > 0))
+    throw usageError(`give exactly one of ${choices}`);
+  return all ? { all } : { deadLetters: deadLetter.map(parseDeadLetter) };
+}
+
+export async function alterDead(
+  target: Target,
+  action: "redrive" | "delete",
+  name: string,
+  id: string | undefined,
+  flags: DeadFlags,
+): Promise<void> {
+  const selection = deadSelectionOf(id, flags);
+  const isBulk = flags.all === true || flags.key !== undefined;
+  const notes = await withClient(target, async (client) => {
+    const { host, queue } = await open(client, name, flags);
+    if (!flags.yes && (isBulk || action === "delete")) {
+      const selected = await countDeadSelection(host, queue, selection);
+      const verb = action === "delete" ? "Delete" : "Send back";
+      if (selected > 0) await confirm(`${verb} ${plural(selected, "dead job")} of ${name}?`, false);
+      else return isBulk ? [`${name} has no such dead job`] : null;
+    }
+    if (action === "delete") {
+      const deleted = await deleteDeadJobs(host, queue, selection);
+      return deleted > 0 || isBulk ? [`deleted ${plural(deleted, "dead job")}`] : null;
+    }
+    const result = await redriveDeadJobs(host, queue, selection);
+    const skipped = redriveNotes(result);
+    const isFound = result.sent + skipped.length > 0 || isBulk;
+    return isFound ? [`sent ${plural(result.sent, "job")} back`, ...skipped] : null;
+  });
+  if (notes === null)
+    throw new CommandError(
+      CommandExit.notFound,
+      `${name} has no such dead job`,
+      "list them: pyralog job list --state dead",
+    );
+  for (const note of notes) printMessage(note);
 }

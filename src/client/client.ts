@@ -105,7 +105,9 @@ export type { SendOptions, Topic } from "./topic.ts";
 export type { JobOptions } from "../admin/admin.ts";
 export type { Job } from "./queue/job_attempt.ts";
 export { JobError, type JobStatus } from "./queue/job_status.ts";
-export type { JobCounts, Queue, QueueOptions, SentJob } from "./queue/queue.ts";
+export type { DeadJobSelection } from "./queue/dead_jobs.ts";
+export type { DeadLetterPosition, RedriveCounts } from "../admin/admin.ts";
+export type { JobCounts, JobListOptions, Queue, QueueOptions, SentJob } from "./queue/queue.ts";
 export type { DelayCounts, DelayedPage, Schedule, WaitingRecord } from "../admin/admin.ts";
 export type {
   Delayed,

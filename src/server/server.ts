@@ -243,6 +243,7 @@ class Node {
       const changes = new TopicChanges(host.node.broker.image, dataPeers.requests);
       host.awaitPeers = (outcome) => changes.awaitPeers(outcome);
     }
+    host.serveInApi = async (...request) => (await node.loadApi()).serveDeadJobs(...request);
     host.validator.schemas = {
       cached: () => node.#api?.loadedRegistry?.store.state,
       current: async () => (await node.loadApi()).currentSchemas(),
@@ -289,7 +290,7 @@ class Node {
     await listeners.startMetrics(monitoring, () => this.loadApi());
   }
 
-  /** Schema validation needs the API even on a node without an HTTP listener. */
+  /** Schema validation and dead jobs need the API even on a node without an HTTP listener. */
   loadApi(): Promise<Api> {
     const dispatcher = this.#dispatcher;
     assert(dispatcher !== null, "the node has started");

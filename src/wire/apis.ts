@@ -81,6 +81,9 @@ import { CancelDelayed } from "../../proto/kafka/1052_cancel_delayed.ts";
 import { ListSchedules } from "../../proto/kafka/1053_list_schedules.ts";
 import { DescribeJobs } from "../../proto/kafka/1070_describe_jobs.ts";
 import { AlterJobs } from "../../proto/kafka/1071_alter_jobs.ts";
+import { DescribeDeadJobs } from "../../proto/kafka/1073_describe_dead_jobs.ts";
+import { AlterDeadJobs } from "../../proto/kafka/1074_alter_dead_jobs.ts";
+import { CountDeadJobs } from "../../proto/kafka/1075_count_dead_jobs.ts";
 import { DescribeErasures } from "../../proto/kafka/1080_describe_erasures.ts";
 import { ConfirmJobs } from "../../proto/kafka/1072_confirm_jobs.ts";
 import { ListDelayed } from "../../proto/kafka/1054_list_delayed.ts";
@@ -191,6 +194,9 @@ export const apis = {
   DescribeJobs,
   AlterJobs,
   ConfirmJobs,
+  DescribeDeadJobs,
+  AlterDeadJobs,
+  CountDeadJobs,
   DescribeErasures,
 } as const;
 export type ApiName = keyof typeof apis;

@@ -34,6 +34,12 @@ export interface JobHost extends Pick<Endpoint, "errorOf"> {
 export type PostponeScopeName = keyof typeof PostponeScope;
 export const postponeScopes = ["job", "key", "queue"] as const;
 
+/** A position in a dead-letter topic. */
+export interface DeadLetterPosition {
+  readonly partition: number;
+  readonly offset: number;
+}
+
 /** What a queue knows about a job, apart from the user's data. Times are Unix ms. */
 export interface JobFacts {
   readonly state: JobStateName;
@@ -42,6 +48,8 @@ export interface JobFacts {
   /** Null while the job is delayed, and if it was canceled then. */
   readonly partition: number | null;
   readonly offset: number | null;
+  /** Only in a listing of dead jobs. */
+  readonly deadLetter: DeadLetterPosition | null;
   /** The attempts that it has used, including a running one. */
   readonly attempt: number;
   /** The attempts that it may use. Null if it is delayed or finished. */
@@ -119,7 +127,7 @@ const requestsPerPageMax = 64;
 const pageBytesMax = 1024 * 1024;
 const noWait = { waitMs: 0, waiterId: 0 };
 
-function invalidRequest(host: Pick<JobHost, "errorOf">, message: string): Error {
+export function invalidRequest(host: Pick<JobHost, "errorOf">, message: string): Error {
   return host.errorOf(ErrorCode.INVALID_REQUEST, "", message);
 }
 
@@ -188,6 +196,7 @@ function jobOf(entry: Entry, partition: number): StoredJob | null {
     state: state ?? "canceled",
     id: entry.id && textOf(entry.id),
     ...(offset < 0 ? { partition: null, offset: null } : { partition, offset }),
+    deadLetter: null,
     attempt,
     attempts: entry.attemptsMax || null,
     priority: entry.priority || null,
@@ -232,6 +241,7 @@ function delayedJobOf({ id, key, deliverAt, schedule, value, headers }: WaitingR
     id,
     partition: null,
     offset: null,
+    deadLetter: null,
     attempt: 0,
     attempts: null,
     priority: null,
@@ -344,7 +354,7 @@ export async function lookUpJob(
   return entry === undefined ? null : jobOf(entry, partition);
 }
 
-/** Returns one page. Only a tracked queue has finished jobs. */
+/** Returns one page of what the leaders know, so use `findJobs` for dead jobs. Only a tracked queue has finished jobs. */
 export async function listJobs(host: JobHost, queue: QueueId, query: JobQuery): Promise<JobPage> {
   const { state, key = null, limit = 100, after = "0:0" } = query;
   const partitionCount = await host.partitionCount(queue.topic);
@@ -373,7 +383,7 @@ export async function listJobs(host: JobHost, queue: QueueId, query: JobQuery): 
 }
 
 function forgetsFinishedJobs({ topic }: QueueId): string {
-  return `queue ${topic} does not remember finished jobs, and its dead jobs are in its dead-letter topic; ${trackingRemedy}`;
+  return `queue ${topic} does not remember finished jobs; ${trackingRemedy}`;
 }
 
 export const trackingRemedy = "declare the queue with trackJobs (--track-jobs)";

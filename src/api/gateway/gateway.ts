@@ -10,7 +10,7 @@ import { Budget, type Holding, type Reservation } from "../../limits/budget.ts";
 import { type Budgets, ownerOf, storedRecordsBytesMaxOf } from "../../limits/memory_plan.ts";
 import type { SocketTable } from "../../server/runtime/socket_table.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { type Authorizer, type Topic } from "../../core/metadata/metadata.ts";
+import { type Authorizer, type ShareRules, type Topic } from "../../core/metadata/metadata.ts";
 import type { Host } from "../../server/host/host.ts";
 import { Activity } from "../../server/process/stall_detector.ts";
 import type { AuditLog } from "../../server/access/audit_log.ts";
@@ -218,6 +218,21 @@ export class Gateway {
 
   isTracked(group: string): boolean {
     return this.#host.node.broker.shares.rulesOf(group).isTracked;
+  }
+
+  shareRulesOf(group: string): ShareRules {
+    return this.#host.node.broker.image.configs.shareRules(group);
+  }
+
+  get featureLevel(): number {
+    return this.#host.node.broker.image.featureLevel;
+  }
+
+  /** The leader epoch in which this node coordinates the group, or -1 if it does not. */
+  coordinatorEpochOf(group: string): number {
+    const { groups, image } = this.#host.node.broker;
+    const slot = groups.slotOf(group);
+    return slot !== undefined && image.leaderOf(slot) === this.nodeId ? image.epochOf(slot) : -1;
   }
 
   /** Whether the log of one of the partitions starts after its position. */

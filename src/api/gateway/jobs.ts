@@ -1,12 +1,14 @@
 // The jobs of a queue, for one HTTP client.
 
+import type { AlterDeadJobsResponse } from "../../../proto/kafka/1074_alter_dead_jobs.ts";
 import {
   describeTracking,
   describeUntrackedSend,
   findDuplicates,
   findKeptDueTime,
   findTrackedOption,
-  type JobHost,
+  type DeadJobHost,
+  type Endpoint,
   jobHeadersOf,
   type JobOptions,
   type QueueId,
@@ -19,20 +21,47 @@ import { numberAt, RecordList } from "../../record_codec/record_codec.ts";
 import { textHeader } from "../../wire/delayed_records.ts";
 import { copyHeaders } from "../../wire/job_options.ts";
 import { writeDelayed } from "./delayed_writes.ts";
-import { adminProblem, Problem, problemOf } from "./problems.ts";
+import {
+  adminProblem,
+  Problem,
+  problemOf,
+  problems as problemTable,
+  type Slug,
+} from "./problems.ts";
 import type { WriteOptions } from "./record_write.ts";
 import type { Session } from "./session.ts";
 import { writeRecords } from "./writes.ts";
 
 /** The session's router finds the leaders. */
-export function jobHostOf(session: Session): JobHost {
+export function jobHostOf(session: Session): DeadJobHost {
+  const endpoint = endpointOf(session);
   return {
     errorOf: adminProblem,
     partitionCount: async (topic) => session.topic(topic).slots.length,
     hasDelays: async (topic) =>
       session.findTopic(delayTopicOf(session.topic(topic).name)) !== undefined,
-    atLeader: (_, use) => use(session),
+    atLeader: (_, use) => use(endpoint),
+    atCoordinator: (_, use) => use(endpoint),
   };
+}
+
+/** The API layer of a node serves the requests about dead jobs, so their errors are problems already. */
+function endpointOf(session: Session): Endpoint {
+  return {
+    timeoutMs: session.timeoutMs,
+    newestVersion: (api) => session.newestVersion(api),
+    errorOf: adminProblem,
+    async call(...request) {
+      const response = await session.call(...request);
+      const { problem, errorCode, errorMessage } = response as Partial<AlterDeadJobsResponse>; // proof: only such a response has `problem`
+      if (problem === undefined || !isSlug(problem)) return response;
+      throw new Problem(problem, errorMessage ?? "", { kafkaCode: errorCode });
+    },
+  };
+}
+
+function isSlug(text: string): text is Slug {
+  return Object.hasOwn(problemTable, text);
 }
 
 /** A queue's topic has the name of its group, unless the request names another. */

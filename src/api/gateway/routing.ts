@@ -5,6 +5,8 @@ import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { type ClusterImage, type Topic } from "../../core/metadata/metadata.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../../server/requests/request.ts";
+import { redriveGroupSuffix } from "../../contracts/log/share.ts";
+import { release11Level } from "../../contracts/operations/features.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
 
 /** Used only to choose a node. Nothing read from it is returned to a client. */
@@ -206,6 +208,14 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   DescribeJobs: byQueuePartition(),
   AlterJobs: byQueuePartition(),
   ConfirmJobs: byQueuePartition(),
+  AlterDeadJobs: {
+    // Until the upgrade is finalized, the coordinator may not know the request.
+    split: (topology, body) =>
+      topology.image.featureLevel < release11Level
+        ? [[topology.self, body]]
+        : toCoordinator(topology, body.groupId + redriveGroupSuffix, body),
+    entries: (response) => [response],
+  },
   DescribeErasures: byQueuePartition(),
   DescribeDelays: byDelayTopic(),
   LookUpDelayed: byDelayTopic(),

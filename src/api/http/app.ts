@@ -21,6 +21,7 @@ import { uncleanElectionRoutes } from "./routes/unclean_election.ts";
 import { groupRoutes } from "./routes/groups.ts";
 import { healthRoutes } from "./routes/health.ts";
 import { retryResponse } from "./routes/events.ts";
+import { deadJobRoutes } from "./routes/dead_jobs.ts";
 import { jobRoutes } from "./routes/jobs.ts";
 import { linkReadRoutes, linkRoutes } from "./routes/links.ts";
 import { addLinkHeaders, linkPaths } from "./link_path.ts";
@@ -57,7 +58,7 @@ export type { VersionView } from "./routes/registry/protocol.ts";
 export type { RestartCheck } from "./routes/monitoring.ts";
 export type { UncleanElectionDescription } from "./routes/unclean_election.ts";
 export type { RebalanceDescription } from "./routes/rebalance.ts";
-export type { RedriveResult } from "./routes/queues.ts";
+export type { RedriveResult } from "./routes/dead_jobs.ts";
 export type { SearchRequest, SearchResponse } from "./routes/search.ts";
 export type { RecordPlacement } from "./routes/placement.ts";
 
@@ -108,6 +109,7 @@ export function createApi(
         .use(groupPollRoutes(gateway))
         .use(queueRoutes(gateway))
         .use(jobRoutes(gateway))
+        .use(deadJobRoutes(gateway))
         .use(delayRoutes(gateway))
         .use(erasureRoutes(gateway))
         .use(linkRoutes(gateway, links))

@@ -16,6 +16,7 @@ import {
   offsetSchema,
   oneOf,
   partitionSchema,
+  strictModel,
   strictObject,
   timeSchema,
 } from "./schemas.ts";
@@ -39,6 +40,11 @@ export const selectionFields = {
     description: "Of `offset`, if the topic has several.",
   }),
 };
+/** A position in the dead-letter topic. */
+export const deadLetterSchema = strictModel("DeadLetterPosition", {
+  partition: partitionSchema,
+  offset: offsetSchema,
+});
 const selection = strictObject(selectionFields);
 
 /** Null if the request has none of the fields. */
@@ -72,6 +78,10 @@ export const jobSchema = model("Job", {
   ...jobProgressSchema.properties,
   partition: nullable(partitionSchema, "null while the job is delayed."),
   offset: nullable(offsetSchema),
+  deadLetter: nullable(
+    model("DeadLetter", deadLetterSchema.properties),
+    "Its position in the dead-letter topic, in a listing of dead jobs.",
+  ),
   attempt: Type.Integer({ description: "The attempts that it has used, including a running one." }),
   attempts: nullable(Type.Integer(), "The attempts that an unfinished job may use."),
   priority: nullable(Type.Integer(), "Of an unfinished job in a tracked queue."),
@@ -125,6 +135,7 @@ export function writeJob(out: JsonWriter, job: StoredJob): JsonWriter {
   const fields = {
     partition,
     offset,
+    deadLetter: job.deadLetter,
     attempt,
     attempts,
     priority,

@@ -65,6 +65,7 @@ const listedKinds = {
   "POST /v1/groups/:group/reset": "unrepeatable",
   "POST /v1/groups/:group/retry": "unrepeatable",
   "POST /v1/groups/:group/redrive": "unrepeatable",
+  "POST /v1/groups/:group/delete-dead-jobs": "unrepeatable",
   "POST /v1/groups/:group/reject-jobs": "unrepeatable",
   "POST /v1/groups/:group/cancel-jobs": "unrepeatable",
   // The ID can have a newer job by then.

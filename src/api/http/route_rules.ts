@@ -110,6 +110,7 @@ export const routeRules = {
   "POST /v1/groups/:group/links": on("Group", "Read"),
   "POST /v1/groups/:group/retry": on("Group", "Read"),
   "POST /v1/groups/:group/redrive": on("Group", "Read", "DescribeConfigs"),
+  "POST /v1/groups/:group/delete-dead-jobs": on("Group", "Read", "DescribeConfigs"),
   "GET /v1/groups/:group/config": on("Group", "DescribeConfigs"),
   "PATCH /v1/groups/:group/config": on("Group", "AlterConfigs"),
   "DELETE /v1/groups/:group": on("Group", "Delete"),

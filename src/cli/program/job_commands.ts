@@ -3,7 +3,7 @@
 import { type Command, Option } from "commander";
 import { ifExistsValues } from "../../contracts/log/jobs.ts";
 import { jobStates } from "../../text/job_summary.ts";
-import { examples, format, globals, yes } from "./options.ts";
+import { examples, format, globals, repeatable, yes } from "./options.ts";
 
 export function addJob(program: Command): void {
   const parent = program.command("job").description("send, find and change the jobs of a queue");
@@ -11,6 +11,7 @@ export function addJob(program: Command): void {
     parent,
     "pyralog job list hooks --state retrying",
     "pyralog job retry hooks --key alice",
+    "pyralog job redrive hooks --all",
     `pyralog job send reports '{"order":7}' --id report-7 --priority 2`,
     "pyralog job get reports report-7 --wait 1m",
   );
@@ -48,6 +49,7 @@ export function addJob(program: Command): void {
       new Option("--state <state>", "default: waiting, running and retrying").choices(jobStates),
     )
     .option("-k, --key <key>", "list only the jobs with this key")
+    .option("--newest", "list dead jobs from the newest")
     .option("-n, --number <count>", "list at most this many", "100");
   list.action(async (queue: string) =>
     (await load()).list(globals(list), format(list), queue, list.opts()),
@@ -74,6 +76,27 @@ export function addJob(program: Command): void {
     if (action !== "retry") command.option(...yes);
     command.action(async (queue: string, id: string | undefined) =>
       (await load()).alter(globals(command), action, queue, id, command.opts()),
+    );
+  }
+  const deadActions = [
+    ["redrive", "send dead jobs back, for this queue only"],
+    ["delete", "delete dead jobs, which are then never sent back"],
+  ] as const;
+  for (const [action, description] of deadActions) {
+    const command = add(action, description)
+      .argument("[id]")
+      .option("-k, --key <key>", "instead of an ID, every dead job with this key")
+      .option(...position)
+      .addOption(
+        repeatable(
+          "--dead-letter <partition:offset>",
+          "a record of the dead-letter topic (repeatable)",
+        ),
+      )
+      .option("--all", "every dead job of the queue")
+      .option(...yes);
+    command.action(async (queue: string, id: string | undefined) =>
+      (await load()).alterDead(globals(command), action, queue, id, command.opts()),
     );
   }
 }

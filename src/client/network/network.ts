@@ -467,6 +467,7 @@ export class Network {
     use: (connection: Connection) => Promise<T>,
     kind: CoordinatorKind = "group",
     retryMs?: number,
+    purpose: Purpose = "coordinator",
   ): Promise<T> {
     const key = `${kind} ${id}`;
     return this.withRetries(async () => {
@@ -474,7 +475,7 @@ export class Network {
       const awaited = { kind, id, node };
       this.#awaitedCoordinators.add(awaited);
       try {
-        return await use(await this.node(node, "coordinator"));
+        return await use(await this.node(node, purpose));
       } catch (error) {
         if (invalidatesCache(error)) this.#coordinators.delete(key);
         throw error;

@@ -45,6 +45,7 @@ import {
   sendRules,
   type TopicHost,
 } from "../topic.ts";
+import { type DeadJobSelection, deadSelectionOf } from "./dead_jobs.ts";
 import type { Job, JobAttempt } from "./job_attempt.ts";
 import { type JobStatus, resultOf, statusOf } from "./job_status.ts";
 import type { QueueJobs } from "./queue_jobs.ts";
@@ -75,6 +76,13 @@ export type JobCounts = Pick<
 type OneJob =
   { readonly id: string } | { readonly offset: number; readonly partition?: number | undefined };
 type JobsOfKey = { readonly key: string | Uint8Array };
+export interface JobListOptions {
+  readonly state?: JobStateName | undefined;
+  readonly id?: string | undefined;
+  readonly key?: string | Uint8Array | undefined;
+  /** Default "oldest". */
+  readonly order?: "oldest" | "newest" | undefined;
+}
 type AnySendOptions = SendOptions & AnyDelayOptions & admin.JobOptions;
 
 const jobSendRules = { ...sendRules, ...jobRules };
@@ -340,20 +348,25 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   }
 
   /**
-   * Lists the jobs in one state, or else the waiting, running and retrying ones. Only a tracked queue has
-   * finished jobs. A job that changes its state during the listing may be missing.
+   * Lists the jobs in one state, or else the waiting, running and retrying ones. The dead jobs are the dead
+   * letters that were neither sent back nor deleted, and only they can be listed from the newest. Only a
+   * tracked queue has other finished jobs. A job that changes its state during the listing may be missing.
    * @example
    * for await (const job of hooks.jobs({ state: "retrying" })) console.log(job.key, job.error);
    */
-  async *jobs(
-    options: { readonly state?: JobStateName | undefined } & Partial<JobsOfKey> = {},
-  ): AsyncGenerator<JobStatus<T, Result>> {
-    checkOptions("jobs", options, { state: oneOf(...jobStates), key: textOrBytes });
+  async *jobs(options: JobListOptions = {}): AsyncGenerator<JobStatus<T, Result>> {
+    const order = oneOf("oldest", "newest");
+    checkOptions("jobs", options, {
+      state: oneOf(...jobStates),
+      id: text,
+      key: textOrBytes,
+      order,
+    });
     const { host, queue } = this.#jobs;
-    const query = { state: options.state, key: bytesOf(options.key) };
+    const query = { ...options, key: bytesOf(options.key) };
     for (let after: string | null | undefined; after !== null;) {
       const page: admin.JobPage = await admin
-        .listJobs(host, queue, { ...query, after })
+        .findJobs(host, queue, { ...query, after })
         .catch(explain);
       for (const job of page.jobs) yield await statusOf(job, this.codec, this.#resultCodec);
       after = page.next;
@@ -379,6 +392,30 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   async reject(jobs: (OneJob | JobsOfKey) & { readonly reason?: string }): Promise<number> {
     checkOptions("reject", jobs, { ...selectionRules, reason: text });
     return this.#alter("reject", jobs);
+  }
+
+  /**
+   * Sends the selected dead jobs back, with all of their attempts. Only this queue runs them again. A job that
+   * dies during the call is not sent.
+   * @example
+   * const { sent } = await emails.redrive({ all: true });
+   */
+  async redrive(jobs: DeadJobSelection): Promise<admin.RedriveCounts> {
+    const { host, queue } = this.#jobs;
+    const { sent, withoutHeaders, superseded, missing } = await admin
+      .redriveDeadJobs(host, queue, deadSelectionOf("redrive", jobs))
+      .catch(explain);
+    return { sent, withoutHeaders, superseded, missing };
+  }
+
+  /**
+   * Deletes the selected dead jobs, and resolves to their number. A deleted job is never sent back.
+   * @example
+   * await emails.deleteDead({ key: "customer-7" });
+   */
+  async deleteDead(jobs: DeadJobSelection): Promise<number> {
+    const { host, queue } = this.#jobs;
+    return admin.deleteDeadJobs(host, queue, deadSelectionOf("deleteDead", jobs)).catch(explain);
   }
 
   /**

@@ -16,7 +16,7 @@ interface Confirmation {
 const trackingAgeMsMax = 30_000;
 
 /** Each `lane` has a connection of its own. */
-function hostOf(network: Network, lane = ""): admin.JobHost {
+function hostOf(network: Network, lane = ""): admin.DeadJobHost {
   return {
     errorOf: (code, subject, message) => new KafkaError(code, subject, message),
     partitionCount: async (topic) => (await network.topic(topic)).partitions.length,
@@ -27,13 +27,14 @@ function hostOf(network: Network, lane = ""): admin.JobHost {
       ),
     // A connection responds in order, and a request about jobs can wait for seconds.
     atLeader: (id, use, retryMs) => atLeader(network, id, use, `jobs ${lane}${id.topic}`, retryMs),
+    atCoordinator: (group, use) => network.atCoordinator(group, use, "group", undefined, "jobs "),
   };
 }
 
 /** What all of a client's objects for one queue share. @internal */
 export class QueueJobs {
   readonly queue: admin.QueueId;
-  readonly host: admin.JobHost;
+  readonly host: admin.DeadJobHost;
   readonly waits: admin.JobWaits;
   readonly lookups: admin.JobLookups;
   #tracking: admin.Tracking | null = null;

@@ -4,6 +4,7 @@
 // Effects are method calls rather than objects, which avoids an allocation for each. The host
 // performs or queues them, and never calls back into the node during a step.
 
+import type { DeadJobsApi } from "../operations/dead_jobs.ts";
 import type { PeerLink } from "../operations/health.ts";
 import { internalPrincipal } from "../../base/principals.ts";
 import type { Calendar } from "../log/delays.ts";
@@ -489,6 +490,8 @@ export interface Effects {
    * response in the audit log.
    */
   reply(call: Call, response: unknown, waited?: boolean, audited?: unknown): void;
+  /** Has the API layer serve an authorized call and reply. Returns false if that cannot run yet. */
+  delegate?(api: DeadJobsApi, call: Call, request: unknown): boolean;
   /** Starts a graceful shutdown of this node. */
   shutDown(): void;
   /** The durations of all Produce requests since startup. */

@@ -84,6 +84,7 @@ import { listSchedules } from "./api/1053_list_schedules.ts";
 import { describeJobs } from "./api/1070_describe_jobs.ts";
 import { alterJobs } from "./api/1071_alter_jobs.ts";
 import { describeErasures } from "./api/1080_describe_erasures.ts";
+import { deadJobHandlers } from "./api/dead_jobs.ts";
 import { confirmJobs } from "./api/1072_confirm_jobs.ts";
 import { listDelayed } from "./api/1054_list_delayed.ts";
 import { cancelDelayedByKey } from "./api/1055_cancel_delayed_by_key.ts";
@@ -196,6 +197,7 @@ export const handlers: readonly ApiHandler[] = [
   describeJobs,
   alterJobs,
   confirmJobs,
+  ...deadJobHandlers,
   describeErasures,
 ];
 

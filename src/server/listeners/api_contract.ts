@@ -37,6 +37,7 @@ export interface Api {
   /** Undefined until the schema registry is first used. */
   readonly loadedRegistry: LoadedRegistry | undefined;
   readonly currentSchemas: SchemaSource["current"];
+  readonly serveDeadJobs: NonNullable<Host["serveInApi"]>;
   /** Runs a request of `pyralog dev` or a test cluster. Rejects with a message for the user. */
   runSupervisorRequest(request: SupervisorRequest): Promise<unknown>;
   /** Rejects all further requests. */

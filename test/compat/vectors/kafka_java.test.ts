@@ -25,7 +25,7 @@ import { kafkaClass, kafkaName } from "./names.ts";
 const seed = 44;
 const runs = 15;
 const isKafkaMessage = ({ name }: AnyMessage): boolean =>
-  !/^(Everything|DescribeCopysets|DescribeStorage|DescribeHealth|ShutdownNode|CheckBucket|DescribeTraffic|DescribeTopicStats|DescribeProgress|DescribeBacklog|PreviewRetention|DescribeShareProgress|DeclareQueue|UseQueue|RetryShareRecords|ListQueues|(Ex|Im)portShareState|DescribeDelays|DescribeErasures|LookUpDelayed|CancelDelayed|ListSchedules|ListDelayed|(Describe|Alter|Confirm)Jobs)/.test(
+  !/^(Everything|DescribeCopysets|DescribeStorage|DescribeHealth|ShutdownNode|CheckBucket|DescribeTraffic|DescribeTopicStats|DescribeProgress|DescribeBacklog|PreviewRetention|DescribeShareProgress|DeclareQueue|UseQueue|RetryShareRecords|ListQueues|(Ex|Im)portShareState|DescribeDelays|DescribeErasures|LookUpDelayed|CancelDelayed|ListSchedules|ListDelayed|(Describe|Alter|Confirm)Jobs|\w+DeadJobs)/.test(
     name,
   );
 

@@ -342,6 +342,15 @@ export const probes: readonly Probe[] = [
     topic: name,
   })),
   probe("ConfirmJobs", [topic("Write")], ({ name }) => ({ groupId: name, topic: name })),
+  probe("DescribeDeadJobs", [group("Read"), topic("Read")], ({ name }) => ({
+    groupId: name,
+    topic: name,
+  })),
+  // It also needs Read on the group GROUP.redrive, which test/node/client/dead_jobs.test.ts covers.
+  probe("AlterDeadJobs", [group("Read"), group("DescribeConfigs")], ({ name }) => ({
+    groupId: name,
+  })),
+  probe("CountDeadJobs", [], empty),
   probe("DescribeErasures", [topic("Read")], ({ name }) => ({ topic: name })),
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),

@@ -127,6 +127,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/groups/:group/reject-jobs": { body: { key: "a" }, needs: readTopic },
   "POST /v1/groups/:group/retry": { body: {}, status: 422 },
   "POST /v1/groups/:group/redrive": { body: {}, status: 422 },
+  "POST /v1/groups/:group/delete-dead-jobs": { body: {}, status: 422 },
   "PATCH /v1/groups/:group/config": { body: { config: { "share.auto.offset.reset": null } } },
   "GET /v1/transactions": listing("TransactionalId"),
   // test/node/console/rules.test.ts covers what it hides.

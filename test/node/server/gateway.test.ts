@@ -15,7 +15,7 @@ import { buildBatch } from "../../../src/wire/records.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { caller, produce, recordOf, startGateway } from "./in_process_gateway.ts";
 import { writeRecords } from "../../../src/api/gateway/writes.ts";
-import { chargedRecordsOf } from "../../../src/api/records/redrive_originals.ts";
+import { chargedRecordsOf } from "../../../src/api/records/dead_jobs/redrive_originals.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import { partitionsIn } from "../../../src/api/gateway/routing.ts";

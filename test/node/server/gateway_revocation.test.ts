@@ -7,7 +7,7 @@ import { inlineBatchBytesMax } from "../../../src/limits/limits.ts";
 import { clusterResource } from "../../../src/contracts/access/acls.ts";
 import { frameWithSchemaId } from "../../../src/contracts/log/schema_frame.ts";
 import { DeadLetterHeader } from "../../../src/contracts/log/share.ts";
-import { redrive } from "../../../src/api/records/redrive.ts";
+import { alterDeadJobs } from "../../../src/api/records/dead_jobs/alteration.ts";
 import { Poll } from "../../../src/api/gateway/poll.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { SessionThrottle } from "../../../src/api/gateway/session_throttle.ts";
@@ -243,25 +243,50 @@ async function createQueue(group: string, source = "narrow", offsets = [0, 0, 0]
   await writer.produce(writer.topic(topic), partitionIndex(0), letters, -1);
 }
 
+function redrive(session: Session, groupId: string, topic: string, deletes = false) {
+  const all = { id: null, key: null, positions: [], deadLetters: [], ranges: [], limit: 1000 };
+  const target = { groupId, topics: [topic], skipsOtherTopics: false };
+  return alterDeadJobs(session, { ...target, ...all, deletes, dryRun: false });
+}
+
 /** Returns how many records a redrive appends if `interrupt` runs after the first. */
-async function redriveUntil(group: string, interrupt: (client: AbortController) => void) {
+async function redriveUntil(group: string, interrupt: () => void) {
   const session = new Session(gateway, caller);
-  const client = new AbortController();
   using produce = spyOn(session, "produce").mockImplementation(async () => {
-    interrupt(client);
+    interrupt();
     return {} as never;
   });
-  await Promise.allSettled([
-    redrive(session, group, { maxRecords: 10, topics: ["narrow"] }, client.signal),
-  ]);
+  await Promise.allSettled([redrive(session, group, "narrow")]);
   session.release();
   return produce.mock.calls.length;
 }
 
-test("gateway: a redrive stops when its client disconnects, and the next one continues", async () => {
-  await createQueue("left");
-  expect(await redriveUntil("left", (client) => client.abort())).toBe(1);
-  expect(await redriveUntil("left", () => {})).toBe(2);
+test.each([
+  ["timed-out", { count: 2, inDoubt: 1 }],
+  ["record-too-large", { count: 3, inDoubt: 0 }],
+] as const)(
+  "gateway: a job is not deleted while its append is in doubt (%s)",
+  async (slug, counts) => {
+    await createQueue(slug);
+    const failed = await redriveUntil(slug, () => {
+      throw new Problem(slug, "the append failed");
+    });
+    expect(failed).toBe(1);
+    const session = new Session(gateway, caller);
+    expect(await redrive(session, slug, "narrow", true)).toMatchObject(counts);
+    session.release();
+    expect(await redriveUntil(slug, () => {})).toBe(counts.inDoubt);
+  },
+);
+
+test("gateway: a redrive's claims outlast its coordinator", async () => {
+  await createQueue("moved");
+  const epochs = spyOn(gateway, "coordinatorEpochOf");
+  expect(await redriveUntil("moved", () => void epochs.mockReturnValue(-1))).toBe(3);
+  epochs.mockRestore();
+  const session = new Session(gateway, caller);
+  expect(await redrive(session, "moved", "narrow", true)).toMatchObject({ count: 0, inDoubt: 3 });
+  session.release();
 });
 
 test("gateway: a redrive appends keys together, and a failed append is not overtaken", async () => {
@@ -278,10 +303,7 @@ test("gateway: a redrive appends keys together, and a failed append is not overt
       if ((count += 1) === failing) throw new Problem("busy", "the append failed");
       return {} as never;
     });
-    const request = { topics: ["failed"] };
-    const [result] = await Promise.allSettled([
-      redrive(session, "lanes", request, new AbortController().signal),
-    ]);
+    const [result] = await Promise.allSettled([redrive(session, "lanes", "failed")]);
     session.release();
     return {
       status: result.status,
@@ -307,14 +329,12 @@ test("gateway: a redrive sends the dead letters before one whose original is unr
   expect(await redriveUntil("unread", () => {})).toBe(1);
 });
 
-test("gateway: a redrive saves its progress once in 1,000 dead letters, and at its end", async () => {
+test("gateway: a redrive saves twice for 1,000 dead letters, and continues after them", async () => {
   await createQueue("saved", "gone", Array(1150).fill(0));
-  const session = new Session(gateway, caller);
-  using request = spyOn(session, "request");
-  const run = () => redrive(session, "saved", { maxRecords: 2000 }, new AbortController().signal);
+  using request = spyOn(Session.prototype, "requestAt");
+  const run = async () => (await post("/v1/groups/saved/redrive", { maxRecords: 2000 })).json();
   expect([await run(), await run()]).toMatchObject([{ missing: 1150 }, { missing: 0 }]);
-  session.release();
-  expect(request.mock.calls.filter(([api]) => api === "OffsetCommit")).toHaveLength(2);
+  expect(request.mock.calls.filter(([, api]) => api === "OffsetCommit")).toHaveLength(4);
 });
 
 test("gateway: the progress of a redrive outlasts the retention of offsets", async () => {

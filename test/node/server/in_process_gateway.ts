@@ -5,6 +5,7 @@ import { partitionIndex } from "../../../src/base/ids.ts";
 import { anonymousIdentity } from "../../../src/server/access/auth/identity.ts";
 import { Gateway } from "../../../src/api/gateway/gateway.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
+import { serveDeadJobs } from "../../../src/api/records/dead_jobs/dead_jobs.ts";
 import { createApi } from "../../../src/api/http/app.ts";
 import { Links } from "../../../src/server/access/auth/links.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
@@ -33,6 +34,7 @@ export async function startGateway() {
   const log = { debug() {}, info() {}, warn, error: console.error };
   const dispatcher = new Dispatcher(host, { host: "", port: 0 });
   const gateway = new Gateway(host, dispatcher, null, log);
+  host.serveInApi = (...request) => serveDeadJobs(gateway, ...request);
   const links = new Links(host.node.broker.image, () => []);
   const app = createApi(gateway, {} as never, links, () => {}).listen({
     hostname: "127.0.0.1",

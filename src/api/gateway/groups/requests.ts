@@ -1,7 +1,7 @@
 // Requests to a group's coordinator.
 
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, offset } from "../../../base/ids.ts";
+import { type NodeId, none, offset } from "../../../base/ids.ts";
 import { isCoordinatorUnavailable } from "../../../base/retriable.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { RequestBody } from "../../../server/requests/request.ts";
@@ -49,7 +49,7 @@ export async function awaitCoordinator(session: Session, group: string) {
 
 /**
  * Commits from outside the group, and returns the first error code or NONE. A `retentionTimeMs` of -1
- * stands for the broker's.
+ * stands for the broker's. With `node`, the request goes only there.
  */
 export async function commitOffsets(
   session: Session,
@@ -58,6 +58,7 @@ export async function commitOffsets(
     readonly [Topic, readonly { partition: number; offset: number; metadata?: string }[]]
   >,
   retentionTimeMs = -1,
+  node?: NodeId,
 ): Promise<number> {
   const body: RequestBody<"OffsetCommit"> = {
     groupId: group,
@@ -78,7 +79,9 @@ export async function commitOffsets(
     })),
   };
   const versioned = retentionTimeMs < 0 ? {} : { version: retentionUntil };
-  const { topics } = await session.request("OffsetCommit", body, versioned);
+  const { topics } = await (node === undefined
+    ? session.request("OffsetCommit", body, versioned)
+    : session.requestAt(node, "OffsetCommit", body, undefined, versioned));
   return (
     partitionsIn(topics).find(({ errorCode }) => errorCode !== ErrorCode.NONE)?.errorCode ??
     ErrorCode.NONE

@@ -47,6 +47,7 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   eraseKeys: { keys: ["customer-7"] },
   retryWaitingJobs: { topic: "orders" },
   redriveDeadLetters: { topics: ["orders"], maxRecords: 100 },
+  deleteDeadJobs: { key: "customer-7" },
   createAcls: {
     acls: [
       { principal: "User:alice", operation: "Read", resourceType: "Topic", resourceName: "orders" },
@@ -113,7 +114,7 @@ const pathExamples: Readonly<Record<string, string | number>> = {
 /** A group is either a consumer group or a share group, and a reset needs one without members. */
 const groups: readonly (readonly [path: RegExp, group: string])[] = [
   [/\/(config|receive|accept|release|reject|renew|postpone|retry|redrive)$/, "workers"],
-  [/\/(pause|resume|jobs|jobs\/{id}|\w+-jobs|links|dead-letters)$/, "jobs"],
+  [/\/(pause|resume|jobs|jobs\/{id}|[\w-]+-jobs|links|dead-letters)$/, "jobs"],
   [/\/(offsets|reset)$/, "reports"],
 ];
 

@@ -178,14 +178,13 @@ const offsetRange = model("OffsetRange", {
 const deadLetters = model("DeadLetters", {
   topic: nullable(Type.String(), "null if the queue drops failed jobs."),
   count: Type.Integer({
-    description:
-      "The offsets in `ranges` that are not in `sent`. If queues share the topic, they include the dead letters of the others.",
+    description: "The group's dead letters that were neither sent back nor deleted.",
   }),
   ranges: Type.Array(offsetRange, {
     description: "What the next redrive examines. `end` is exclusive.",
   }),
   sent: Type.Array(offsetRange, {
-    description: "The parts of `ranges` that a redrive has selected already.",
+    description: "The parts of `ranges` that were sent back or deleted.",
   }),
 });
 const warnings = Type.Array(Type.String(), {
@@ -459,7 +458,7 @@ export function groupRoutes(gateway: Gateway) {
           operationId: "getDeadLetters",
           summary: "Count the dead letters of a queue that still need action",
           description:
-            "Returns the dead-letter topic, and the offsets in it that no redrive has examined. Search those to see why the jobs failed.",
+            "Returns the dead-letter topic, and the offsets in it that may have dead jobs. The route for jobs lists those with their errors.",
         },
         query: noQuery,
         response: { 200: responseSchema(deadLetters, "The dead letters."), ...problems(404) },

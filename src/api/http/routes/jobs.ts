@@ -3,9 +3,8 @@
 import { type Static, Type } from "@sinclair/typebox";
 import {
   alterJobs,
+  findJobs,
   type JobActionName,
-  type JobPage,
-  listJobs,
   lookUpJob,
   type QueueId,
 } from "../../../admin/admin.ts";
@@ -103,7 +102,12 @@ const listQuery = strictObject({
   ...topicField,
   state: Type.Optional({
     ...oneOf(jobStates),
-    description: "Default: waiting, running and retrying. Only a tracked queue has finished jobs.",
+    description:
+      "Default: waiting, running and retrying. Dead jobs are the dead letters that were neither sent back nor deleted. Only a tracked queue has other finished jobs.",
+  }),
+  order: Type.Optional({
+    ...oneOf(["oldest", "newest"]),
+    description: "Only dead jobs can be listed from the newest. Default oldest.",
   }),
   ...selectionFields,
   limit: integer(1, jobsPerRequestMax, "Maximum jobs per page (default 100)."),
@@ -143,15 +147,8 @@ async function send(
 async function list(session: Session, group: string, query: Static<typeof listQuery>) {
   const host = jobHostOf(session);
   const queue = queueOf(session, "Read", group, query.topic);
-  const { state, limit, cursor: after } = query;
-  const selection = selectionOf(query);
-  let page: JobPage;
-  if (selection === null || (selection.id ?? selection.offset ?? selection.partition) === undefined)
-    page = await listJobs(host, queue, { state, key: selection?.key, limit, after });
-  else {
-    const job = await lookUpJob(host, queue, selection);
-    page = { jobs: job !== null && job.state === (state ?? job.state) ? [job] : [], next: null };
-  }
+  const { state, order, limit, cursor: after } = query;
+  const page = await findJobs(host, queue, { state, order, limit, after, ...selectionOf(query) });
   const out = new JsonWriter(512 * (page.jobs.length + 1));
   out.writeAscii('{"items":[');
   for (const [i, job] of page.jobs.entries()) {

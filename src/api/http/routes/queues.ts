@@ -13,9 +13,7 @@ import {
 import {
   deadLetterMessageCharsMax,
   httpReceiptsMax,
-  httpRecordsMax,
   httpWaitMsMax,
-  keyCharsMax,
 } from "../../../limits/limits.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { queueStatuses } from "../../../text/queue_summary.ts";
@@ -26,7 +24,6 @@ import { acknowledgeReceipts, type Details, receiptPattern } from "../../gateway
 import { Receive } from "../../gateway/groups/receive.ts";
 import { jobHostOf, queueOf } from "../../gateway/jobs.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
-import { redrive } from "../../records/redrive.ts";
 import type { Session } from "../../gateway/session.ts";
 import { renderPage } from "../../records/record_workers.ts";
 import { selectionFields, selectionOf } from "../job_schemas.ts";
@@ -42,13 +39,11 @@ import {
   model,
   noQuery,
   nullable,
-  offsetSchema,
   oneOf,
   pageQuery,
   pageResponses,
   paginate,
   parseIntegers,
-  partitionSchema,
   problems,
   responseSchema,
   strictModel,
@@ -56,10 +51,7 @@ import {
   timeSchema,
   topicNameSchema,
 } from "../schemas.ts";
-import { checkKeyText } from "./consume.ts";
 import { newTopic } from "./topics.ts";
-
-export type { RedriveResult } from "../../records/redrive.ts";
 
 const { partitions, replicationFactor, config } = newTopic.properties;
 const delay = (description: string) =>
@@ -172,7 +164,7 @@ const summary = model("QueueSummary", {
     description: "Waiting or running jobs that have failed at least once.",
   }),
   dead: count(
-    "The group's dead letters that have not been sent back, or the jobs that it has dropped since its last reset.",
+    "Its dead letters that were neither sent back nor deleted, or the jobs that it has dropped since its last reset.",
   ),
   deleted: Type.Integer({ description: "Deleted while unfinished, since the last reset." }),
 });
@@ -271,49 +263,6 @@ const retryBody = strictModel("RetryRequest", {
 });
 const retried = model("RetryResponse", {
   retried: Type.Integer({ description: "The jobs whose wait has ended early." }),
-});
-const redriveBody = strictModel("RedriveRequest", {
-  topics: Type.Optional(
-    Type.Array(topicNameSchema, {
-      maxItems: 1000,
-      description:
-        "The topics that may get records back. Required unless the group has exactly one.",
-    }),
-  ),
-  maxRecords: Type.Optional(
-    Type.Integer({
-      minimum: 1,
-      maximum: httpRecordsMax,
-      description: "The most dead letters to examine (default 1000).",
-    }),
-  ),
-  key: Type.Optional(
-    Type.String({
-      maxLength: keyCharsMax,
-      description: "Send only the dead letters with this key.",
-    }),
-  ),
-  deadLetter: Type.Optional(
-    strictModel("DeadLetterPosition", { partition: partitionSchema, offset: offsetSchema }),
-  ),
-});
-const redriven = model("RedriveResponse", {
-  sent: Type.Integer(),
-  withoutHeaders: Type.Integer({
-    description:
-      "Of those, copies of deleted records whose headers did not fit into their dead letters.",
-  }),
-  superseded: Type.Integer({
-    description:
-      "Dead letters whose record was sent back before, or has a newer value in a compacted topic.",
-  }),
-  missing: Type.Integer({
-    description: "Dead letters whose record was aborted, or is gone without a usable copy.",
-  }),
-  remaining: Type.Integer({
-    description:
-      "Dead letters that were not examined: the selected ones, or else those of any group.",
-  }),
 });
 
 /** A result and progress belong to one job of a tracked queue. */
@@ -585,28 +534,5 @@ export function queueRoutes(gateway: Gateway) {
       async ({ session, params, status }) =>
         status(204, void (await setPaused(session, params.group, false))),
       pausing("resumeQueue", "Resume a paused queue", "Waiting workers get its jobs at once."),
-    )
-    .post(
-      "/v1/groups/:group/redrive",
-      async ({ session, request, params, body, disableTimeout }) => {
-        disableTimeout();
-        checkKeyText(body.key);
-        return redrive(session, params.group, body, request.signal);
-      },
-      {
-        detail: {
-          operationId: "redriveDeadLetters",
-          summary: "Send a share group's dead letters back to their topic",
-          description:
-            "Appends the records again, so every group that reads the topic gets them. `key` or `deadLetter`, a position in the dead-letter topic, selects some of them, which a later redrive then skips. The consumer group `{group}.redrive` stores the progress.",
-        },
-        query: noQuery,
-        parse,
-        body: redriveBody,
-        response: {
-          200: responseSchema(redriven, "What was sent."),
-          ...problems(...bodyErrors, 404, 504),
-        },
-      },
     );
 }

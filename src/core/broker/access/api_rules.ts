@@ -220,6 +220,16 @@ export const apiRules: Rules = {
     changesGroup: true,
   },
   ConfirmJobs: { ...onTopic("Write"), isRepeatable: true },
+  DescribeDeadJobs: { requires: readQueue, usesRecords: true },
+  // Its reads and appends are requests of the caller, which need their own permissions.
+  AlterDeadJobs: {
+    requires: ({ groupId }) => [
+      ["Read", "Group", groupId],
+      ["DescribeConfigs", "Group", groupId],
+    ],
+    isAudited: true,
+  },
+  CountDeadJobs: { each: { Group: "Describe", Topic: "Describe" } },
   // Delete is sufficient too, because the client that erases a key must see that its marker has taken effect.
   DescribeErasures: { each: { Topic: "Read" }, isRepeatable: true },
   DescribeDelays: { ...onTopic("Describe"), isRepeatable: true },

@@ -124,6 +124,12 @@ export class Authorizer {
     return this.#decide(caller, operation, type, name) === "Allow";
   }
 
+  /** Whether a Deny on the resource itself applies. Without one, the operation may still lack an Allow. */
+  isDenied(caller: Caller, operation: AclOperation, type: GuardedType, name: string): boolean {
+    if (!this.isEnabled || this.#superUsers.has(caller.principal)) return false;
+    return this.#decide(caller, operation, type, name) === "Deny";
+  }
+
   /** Returns null if nothing allows or denies the operation. */
   #decide(
     caller: Caller,

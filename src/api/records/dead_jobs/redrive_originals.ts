@@ -1,16 +1,16 @@
 // Reads the records that dead letters came from, for a redrive.
 
-import { elementAt } from "../../base/arrays.ts";
-import { DeadLetterHeader } from "../../contracts/log/share.ts";
-import type { Topic } from "../../core/metadata/metadata.ts";
-import { gatewayElementBytes } from "../../limits/limits.ts";
-import { type Page, type PageRecord, recordsOf } from "../../record_codec/record_codec.ts";
-import type { Isolation } from "../../wire/markers.ts";
-import type { StoredRecord } from "../../wire/records.ts";
-import { Poll } from "../gateway/poll.ts";
-import { startOf } from "../gateway/positions.ts";
-import { partitionOf, Problem } from "../gateway/problems.ts";
-import type { Session } from "../gateway/session.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { DeadLetterHeader } from "../../../contracts/log/share.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import { gatewayElementBytes } from "../../../limits/limits.ts";
+import { type Page, type PageRecord, recordsOf } from "../../../record_codec/record_codec.ts";
+import type { Isolation } from "../../../wire/markers.ts";
+import type { StoredRecord } from "../../../wire/records.ts";
+import { Poll } from "../../gateway/poll.ts";
+import { startOf } from "../../gateway/positions.ts";
+import { partitionOf, Problem } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
 
 /** `load` stops reading when it holds this much. */
 const loadedBytesMax = 1024 * 1024;
@@ -139,7 +139,7 @@ async function readCommitted(session: Session, topic: Topic, source: Source, dec
   return read("read_committed");
 }
 
-export async function readRecord(
+async function readRecord(
   session: Session,
   topic: Topic,
   { partition, offset }: Pick<Source, "partition" | "offset">,

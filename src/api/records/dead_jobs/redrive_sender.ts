@@ -1,36 +1,36 @@
 // Appends the records of a redrive. Each append has an idempotency key from the original's offset, which
-// covers a failure before the cursor's commit, concurrent redrives, and a dead letter that was written twice.
+// covers a failure before the cursor's commit, and a dead letter that was written twice.
 // Records with different keys are in flight together. A key's next record waits for the previous one, so a
 // failed append cannot be overtaken.
 
-import { elementAt } from "../../base/arrays.ts";
-import { fixedPartitionSequence, offset as offsetOf, type PartitionIndex } from "../../base/ids.ts";
-import { compressedWhole } from "../../contracts/host/node_contract.ts";
-import { DeadLetterHeader, isDeadLetterHeader } from "../../contracts/log/share.ts";
-import type { Topic } from "../../core/metadata/metadata.ts";
-import { runOnWorker } from "../../server/validation/task_scheduler.ts";
-import { copyHeaders } from "../../wire/job_options.ts";
-import { partitionOfKey } from "../../wire/murmur2.ts";
-import { buildBatch, type StoredRecord } from "../../wire/records.ts";
-import { idempotencyOf } from "../gateway/conditions.ts";
-import { findLastMarker } from "../gateway/key_markers.ts";
-import { startOf } from "../gateway/positions.ts";
-import { partitionOf, Problem, shuttingDown } from "../gateway/problems.ts";
-import type { Session } from "../gateway/session.ts";
-import { chargerOf, type Originals, type Source } from "./redrive_originals.ts";
-import { Search } from "./search.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import {
+  fixedPartitionSequence,
+  offset as offsetOf,
+  type PartitionIndex,
+} from "../../../base/ids.ts";
+import { compressedWhole } from "../../../contracts/host/node_contract.ts";
+import { DeadLetterHeader, isDeadLetterHeader } from "../../../contracts/log/share.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import { runOnWorker } from "../../../server/validation/task_scheduler.ts";
+import { copyHeaders } from "../../../wire/job_options.ts";
+import { partitionOfKey } from "../../../wire/murmur2.ts";
+import { buildBatch } from "../../../wire/records.ts";
+import { idempotencyOf } from "../../gateway/conditions.ts";
+import { findLastMarker } from "../../gateway/key_markers.ts";
+import { startOf } from "../../gateway/positions.ts";
+import { partitionOf, Problem, shuttingDown } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
+import type { Letter } from "./letter_log.ts";
+import { chargerOf, type Originals } from "./redrive_originals.ts";
+import { Search } from "../search.ts";
 
 /** How often an append to a compacted partition may lose the race against its producers. */
 const attemptsMax = 50;
 const pendingBytesMax = 1024 * 1024;
 
-/** The field of `RedriveResult` that counts a dead letter. */
-type Outcome = "sent" | "withoutHeaders" | "superseded" | "missing";
-
-interface DeadLetter {
-  readonly letter: StoredRecord;
-  readonly source: Source;
-}
+/** The field of the response that counts a dead letter. An append that is in doubt may still succeed. */
+export type Outcome = "sent" | "withoutHeaders" | "superseded" | "missing" | "in-doubt";
 
 interface Append {
   readonly topic: Topic;
@@ -45,15 +45,14 @@ interface Append {
 }
 
 interface Pending {
-  readonly run: () => Promise<Outcome | null>;
-  readonly done: (outcome: Outcome | null, followsFailure: boolean) => void;
+  readonly run: () => Promise<Outcome>;
+  readonly done: (outcome: Outcome) => void;
 }
 
 export class RedriveSender {
   readonly #session: Session;
   readonly #allowed: ReadonlySet<string>;
   readonly #originals: Originals;
-  readonly #signal: AbortSignal;
   readonly #charge: (bytes: number) => void;
   readonly #pending: Pending[] = [];
   readonly #lanes = new Set<string>();
@@ -62,27 +61,17 @@ export class RedriveSender {
   #pendingBytes = 0;
 
   /** `allowed` has the names of the topics that may get records. */
-  constructor(
-    session: Session,
-    allowed: ReadonlySet<string>,
-    originals: Originals,
-    signal: AbortSignal,
-  ) {
+  constructor(session: Session, allowed: ReadonlySet<string>, originals: Originals) {
     this.#session = session;
     this.#allowed = allowed;
     this.#originals = originals;
-    this.#signal = signal;
     this.#charge = chargerOf(session);
   }
 
-  /**
-   * Queues a dead letter, or null for one of another group, whose outcome is also null. The calls of `done`
-   * have the order of the calls of `add`. An append that fails gets none.
-   */
-  async add(letter: DeadLetter | null, done: Pending["done"]): Promise<void> {
-    const append = letter && (await prepare(this.#session, letter, this.#allowed, this.#originals));
-    if (append === null)
-      return void this.#pending.push({ run: async () => letter && "missing", done });
+  /** Queues a dead letter. `done` is not called if its append is rejected, or never starts. */
+  async add(letter: Letter, done: Pending["done"]): Promise<void> {
+    const append = await prepare(this.#session, letter, this.#allowed, this.#originals);
+    if (append === null) return void this.#pending.push({ run: async () => "missing", done });
     if (this.#lanes.has(append.lane) || this.#pendingBytes >= pendingBytesMax) await this.flush();
     this.#charge(this.#pendingBytes + append.batch.length);
     this.#pendingBytes += append.batch.length;
@@ -98,21 +87,23 @@ export class RedriveSender {
     this.#ends.clear();
     this.#pendingBytes = 0;
     if (pending.length === 0) return;
-    if (this.#signal.aborted) throw shuttingDown();
+    if (this.#session.gateway.isDraining) throw shuttingDown();
     this.#session.checkAccess();
     const results = await Promise.allSettled(pending.map(({ run }) => run()));
     let failure: PromiseRejectedResult | undefined;
-    for (const [i, result] of results.entries())
+    for (const [i, result] of results.entries()) {
+      const { done } = elementAt(pending, i);
+      if (result.status === "fulfilled") done(result.value);
+      else if (!isRejection(result.reason)) done("in-doubt");
       if (result.status === "rejected") failure ??= result;
-      else elementAt(pending, i).done(result.value, failure !== undefined);
+    }
     if (failure !== undefined) throw failure.reason;
   }
 
   /** Returns false if the partition already had the batch, or a newer value. */
   async #append({ topic, partition, batch, latest }: Append): Promise<boolean> {
     const session = this.#session;
-    if (latest !== null)
-      return appendIfLatest(session, topic, partition, batch, latest, this.#signal);
+    if (latest !== null) return appendIfLatest(session, topic, partition, batch, latest);
     const endOf = await this.#ends.getOrInsertComputed(`${topic.id} ${partition}`, () =>
       startOf(session, topic, [partition], "latest", "read_uncommitted"),
     );
@@ -120,10 +111,14 @@ export class RedriveSender {
   }
 }
 
+function isRejection(error: unknown): boolean {
+  return error instanceof Problem && error.status < 500;
+}
+
 /** Prefers the original, because a dead letter may lack some of it. Returns null if neither is usable. */
 async function prepare(
   session: Session,
-  { letter, source }: DeadLetter,
+  { record: letter, source }: Letter,
   allowed: ReadonlySet<string>,
   originals: Originals,
 ): Promise<Append | null> {
@@ -136,7 +131,7 @@ async function prepare(
   if (!allowed.has(topic.name))
     throw new Problem(
       "rejected",
-      `the dead letter at offset ${letter.offset} is from "${topic.name}", which is not a topic of this redrive. Add it with "topics" or --topic, or skip the letter with "pyralog group reset ${source.group}.redrive".`,
+      `the dead letter at offset ${letter.offset} is from "${topic.name}", which is not a topic of this redrive. Add it with "topics" or --topic, or delete its job with "pyralog job delete".`,
     );
   // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite. In a
   // topic that erases keys, it may have been erased.
@@ -200,7 +195,6 @@ async function appendIfLatest(
   partition: PartitionIndex,
   batch: Uint8Array,
   original: { readonly key: Uint8Array; readonly offset: number },
-  signal: AbortSignal,
 ): Promise<boolean> {
   const where = `partition ${partition} of the compacted topic "${topic.name}"`;
   const filter = { key: new Uint8Array(original.key) };
@@ -211,9 +205,9 @@ async function appendIfLatest(
       partition,
     );
     const search = new Search(session, topic, [{ partition, start, end }], options);
-    await search.run(Infinity, signal);
+    await search.run(Infinity, new AbortController().signal);
     if (search.parts.length > 0) return false;
-    if (signal.aborted) throw shuttingDown();
+    if (session.gateway.isDraining) throw shuttingDown();
     if (search.failed > 0)
       throw new Problem(
         "rejected",
