@@ -87,7 +87,7 @@ export async function findJobs(host: JobHost, queue: QueueId, search: JobSearch)
 }
 
 /** Returns null if the queue has no dead letters to list, or the node cannot list them. */
-async function listDeadJobs(host: JobHost, queue: QueueId, search: JobSearch) {
+export async function listDeadJobs(host: JobHost, queue: QueueId, search: JobSearch) {
   const { id, key, offset, partition, order, limit = 100, after } = search;
   if (after !== undefined && !new RegExp(rangesPattern).test(after)) return null;
   const all = (id ?? key ?? offset ?? partition) === undefined;

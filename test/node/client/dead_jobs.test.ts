@@ -83,14 +83,17 @@ test("dead jobs: HTTP and the CLI select by ID, and reject a request without a s
 
 test("dead jobs: pages from the newest have each job once, also if jobs are large", async () => {
   const queue = node().client.queue<{ n: number; text: string }>(node().newName());
+  const configs = { "errors.deadletterqueue.group.enable": "true" };
+  await node().client.admin.createTopic({ name: `dlq.${queue.name}`, partitions: 2, configs });
   await queue.declare({ partitions: 3 });
   const text = (n: number) => "x".repeat(n % 10 === 0 ? 400_000 : 1);
   await Promise.all(range(120).map((n) => queue.send({ n, text: text(n) }, { key: `${n}` })));
   await queue.work(() => Promise.reject(new PermanentError("down")), once);
   await queue.deleteDead({ key: "7" });
   const jobs = await Array.fromAsync(queue.jobs({ state: "dead", order: "newest" }));
-  const times = jobs.map(({ finishedAt }) => finishedAt ?? 0);
-  expect(times).toEqual(times.toSorted((a, b) => b - a));
+  const positions = jobs.flatMap(({ deadLetter }) => deadLetter ?? []);
+  for (const own of Map.groupBy(positions, ({ partition }) => partition).values())
+    expect(own).toEqual(own.toSorted((a, b) => b.offset - a.offset));
   expect(jobs.map(({ value }) => value?.n ?? -1).sort((a, b) => a - b)).toEqual(
     range(120).filter((n) => n !== 7),
   );
