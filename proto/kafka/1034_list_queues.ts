@@ -59,7 +59,11 @@ export const ListQueues = api("ListQueues", {
         isCompacted: bool,
         /** The topic has had a delayed record. */
         hasDelays: bool,
+        /** The groups that hold the topic, including those that the caller may not describe. */
+        holdCount: int32.tag(20),
       }),
+      /** Includes the topics that the caller may not describe. */
+      topicCount: int32.tag(20),
       /** As in DescribeShareProgress. */
       deadLetterProblem: string,
       partitions: partitionProgress,

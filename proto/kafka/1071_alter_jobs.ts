@@ -1,4 +1,4 @@
-// AlterJobs (1071): retries, rejects or cancels jobs in one partition of a queue. A Pyralog extension.
+// AlterJobs (1071): retries, rejects, cancels or clears jobs in one partition of a queue. A Pyralog extension.
 // Flexible from v0.
 
 import {
@@ -21,7 +21,7 @@ export const AlterJobs = api("AlterJobs", {
   versions: [0, 0],
   flexible: 0,
   request: {
-    /** It must have IDs, offsets or a key, unless the request has `delayedIds`. */
+    /** It must have IDs, offsets or a key, unless the request has `delayedIds` or is a clear. */
     ...jobSelection,
     /** A `JobAction`. It leaves the jobs alone that are in another state. */
     action: int8,
@@ -40,9 +40,9 @@ export const AlterJobs = api("AlterJobs", {
   response: {
     errorCode: int16,
     errorMessage: string.nullable(),
-    /** How many jobs have changed: for each ID and then for each offset, or once for the key. */
+    /** How many jobs have changed: for each ID and then for each offset, or once for the key or the clear. */
     counts: array(int32),
-    /** Where the next request for the key starts, or -1 after the last one. */
+    /** The `fromOffset` of the next request for the key or the clear, or -1 after the last one. */
     nextOffset: int64,
     /** The `delayedFrom` of the next request for the key. */
     nextDelayedOffset: int64.default(-1).tag(0),

@@ -95,8 +95,8 @@ export const shareTables = {
     ...response,
     startOffset: int64,
     logEpoch: int32,
+    // Do not use tag 0, which makes an older leader end a hold.
     isAbandoned: bool,
-    isTrial: bool.tag(0),
   }),
   /** From the coordinator to a leader: end the backoffs of this state. */
   "share-retry": table(10, "ShareRetry", { request: int64, group: string, owner: string }),

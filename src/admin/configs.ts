@@ -20,7 +20,7 @@ const groupSource = 8;
 const topicResource = 2;
 const brokerResource = 4;
 const groupResource = 32;
-const ConfigOperation = { set: 0, delete: 1 } as const;
+const ConfigOperation = { set: 0, delete: 1, subtract: 3 } as const;
 
 export interface ConfigEntry {
   readonly name: string;
@@ -140,6 +140,19 @@ export async function alterConfigs(
     force,
   });
   checkResult(node, responses[0], subject);
+}
+
+/** Removes elements from a topic's list config, and leaves those that others add meanwhile. */
+export async function subtractFromConfig(
+  node: Endpoint,
+  topic: string,
+  name: string,
+  elements: readonly string[],
+): Promise<void> {
+  const { resource, subject } = resourceOf({ topic });
+  const configs = [{ name, value: elements.join(), configOperation: ConfigOperation.subtract }];
+  const request = { resources: [{ ...resource, configs }], validateOnly: false, force: false };
+  checkResult(node, (await node.call("IncrementalAlterConfigs", request)).responses[0], subject);
 }
 
 const deletingConfigs = /retention|cleanup\.policy|remote\.storage\.enable/;

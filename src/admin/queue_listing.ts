@@ -15,7 +15,7 @@ export interface QueueSummary extends DeclaredQueue {
   readonly status: QueueStatus;
   /** Why the queue is unavailable or blocked. */
   readonly problem: string | null;
-  /** How the queue got its hold. That of a first use can lapse. */
+  /** How the queue got its hold. */
   readonly hold: "declared" | "first-use" | null;
   /** The age, and the size of a partition, beyond which retention deletes unfinished jobs. Null for no limit. */
   readonly retentionMs: number | null;

@@ -162,10 +162,21 @@ function rateLimitOf(coordinator: Endpoint, limit: QueueSettings["rateLimit"]) {
   throw coordinator.errorOf(ErrorCode.INVALID_CONFIG, "", message);
 }
 
-/** Call before a worker's first fetch from the topic. Apache Kafka keeps its own defaults. */
-export async function useQueue(coordinator: Endpoint, { topic, group }: QueueId): Promise<void> {
+/**
+ * Call before a worker's first fetch from the topic. Unless it allows expiry, it fails if the queue has no hold
+ * and cannot get one. Apache Kafka keeps its own defaults.
+ */
+export async function useQueue(
+  coordinator: Endpoint,
+  { topic, group }: QueueId,
+  allowsExpiry: boolean,
+): Promise<void> {
   if (coordinator.newestVersion("UseQueue") < 0) return;
-  const response = await coordinator.call("UseQueue", { groupId: group, topic });
+  const response = await coordinator.call("UseQueue", {
+    groupId: group,
+    topic,
+    needsHold: !allowsExpiry,
+  });
   checkResult(coordinator, response, `topic ${topic}`);
 }
 

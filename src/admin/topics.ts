@@ -49,7 +49,7 @@ export async function createTopic(node: Endpoint, topic: NewTopic): Promise<Crea
 }
 
 /** Unless it is forced, fails with INVALID_REQUEST for a topic that Pyralog depends on, as a node would. */
-export async function deleteTopic(node: Endpoint, name: string, force = false): Promise<void> {
+export function checkDeletion(node: Pick<Endpoint, "errorOf">, name: string, force: boolean): void {
   const problem = force ? null : findDeletionProblem(name);
   if (problem !== null)
     throw node.errorOf(
@@ -57,6 +57,10 @@ export async function deleteTopic(node: Endpoint, name: string, force = false): 
       "",
       `${problem}; to accept that, use the force option`,
     );
+}
+
+export async function deleteTopic(node: Endpoint, name: string, force = false): Promise<void> {
+  checkDeletion(node, name, force);
   const request = { topics: [], topicNames: [name], timeoutMs: node.timeoutMs, force };
   checkResult(node, (await node.call("DeleteTopics", request, 5)).responses[0], `topic ${name}`);
 }
@@ -73,6 +77,16 @@ export async function addPartitions(
   checkResult(node, (await node.call("CreatePartitions", request)).results[0], `topic ${name}`);
 }
 
+/** The response of DeleteRecords has no message. */
+export function untrimmable(node: Pick<Endpoint, "errorOf">, topic: string): Error {
+  const reason =
+    findDeletionProblem(topic) === null
+      ? 'its cleanup.policy lacks "delete"'
+      : "Pyralog keeps its own state there";
+  const message = `topic ${topic} cannot be trimmed, because ${reason}`;
+  return node.errorOf(ErrorCode.POLICY_VIOLATION, "", message);
+}
+
 /** Deletes the records below `before` (-1: the high watermark), and returns the log start offset. */
 export async function deleteRecords(
   node: Endpoint,
@@ -84,5 +98,7 @@ export async function deleteRecords(
   ];
   const request = { topics: [{ name: id.topic, partitions }], timeoutMs: node.timeoutMs };
   const { topics } = await node.call("DeleteRecords", request);
-  return checkResult(node, topics[0]?.partitions[0], keyOf(id)).lowWatermark;
+  const result = topics[0]?.partitions[0];
+  if (result?.errorCode === ErrorCode.POLICY_VIOLATION) throw untrimmable(node, id.topic);
+  return checkResult(node, result, keyOf(id)).lowWatermark;
 }

@@ -33,6 +33,7 @@ export interface ConsumeOptions extends SearchOptions, PrintOptions {
   readonly partition?: string;
   readonly number?: string;
   readonly share?: boolean;
+  readonly allowExpiry?: boolean;
 }
 
 /** Like `Print`, but it may first have to look up a schema. */
@@ -56,6 +57,7 @@ export async function consume(
       ? print
       : async (topic, index, records) => print(topic, index, await decode(records));
   if (options.share === true) return consumeShared(target, selections, options, render, max);
+  if (options.allowExpiry === true) throw usageError("--allow-expiry needs --share");
   if (isSearch(options))
     return search(target, selections, options, max, async (...of) => render(...of));
   await withClient(target, async (client, notice) => {
@@ -159,6 +161,7 @@ async function consumeShared(
       client.workInGroup(group, topics, handler, {
         ...worker,
         untilEmpty: !follow,
+        allowExpiry: options.allowExpiry,
         ...(follow && { onRetry: output.reportRetry }),
       }),
     );

@@ -99,7 +99,9 @@ export function toCommandError(error: unknown): CommandError | null {
   if (error instanceof EncodingError) return new CommandError(CommandExit.failed, error.message);
   if (error instanceof KafkaError) {
     if (error.codeName === "GROUP_ID_NOT_FOUND") {
-      const next = "list the groups: pyralog group list";
+      const next = error.subject.startsWith("queue ")
+        ? "list the queues: pyralog queue list"
+        : "list the groups: pyralog group list";
       const [, type] = /(is (not )?a share group); use another/.exec(error.message) ?? [];
       if (type !== undefined) {
         const remedy = "use another group, or add or remove --share";

@@ -355,7 +355,9 @@ export async function deleteOffsets(
 
 async function printDeletionEffect(groups: Groups, name: string, topic?: string): Promise<void> {
   const effect = await groups.previewDeletion(name, { topic });
-  if (effect !== null) printMessage(`${topic ?? name}: ${formatDeletionEffect(effect)}`);
+  if (effect === null) return;
+  printMessage(`${topic ?? name}: ${formatDeletionEffect(effect)}`);
+  printMessage('its settings and dead letters stay; "pyralog queue delete" removes those too');
 }
 
 function requireEmpty({ group, members }: GroupDescription): void {

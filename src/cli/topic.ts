@@ -27,7 +27,7 @@ import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, formatPartitions, parseCount, parsePair } from "./format.ts";
 import { confirm, type Format, show, printMessage } from "./terminal.ts";
-import { printLoss } from "./topic_loss.ts";
+import { printLoss, showDryRun } from "./topic_loss.ts";
 import { countWaiting } from "./waiting.ts";
 import { countUsed } from "../contracts/operations/offset_gaps.ts";
 import { gapsOf } from "../client/internal.ts";
@@ -459,6 +459,7 @@ export async function addPartitions(target: Target, name: string, text: string):
 export interface TrimOptions {
   readonly partition?: string;
   readonly before: string;
+  readonly dryRun?: boolean;
   readonly yes?: boolean;
 }
 
@@ -479,10 +480,9 @@ export async function trim(
     for (const each of chosen) requirePartition(name, partitions.length, each);
     const what = before < 0 ? "every record" : `every record below offset ${before}`;
     const where = options.partition === undefined ? name : `${name}/${options.partition}`;
-    const selection = { topic: name, partitions: chosen, before: before < 0 ? Infinity : before };
-    if (options.yes !== true) await printLoss(client, selection);
-    const keyLoss = await client.admin.keys.previewTrim(name);
-    if (keyLoss !== null) printMessage(keyLoss);
+    const selection = { partitions: chosen, before };
+    if (options.dryRun === true) return showDryRun(client, format, [name], selection);
+    await printLoss(client, name, selection);
     await confirm(`Delete ${what} of ${where}?`, options.yes ?? false);
     const rows = [];
     for (const partition of chosen) {
@@ -578,13 +578,15 @@ async function expandPatterns(client: Client, patterns: readonly string[], allow
 export interface RemoveOptions {
   readonly ifExists?: boolean;
   readonly force?: boolean;
+  readonly dryRun?: boolean;
   readonly yes?: boolean;
 }
 
 export async function remove(
   target: Target,
+  format: Format,
   patterns: readonly string[],
-  { ifExists = false, force = false, yes = false }: RemoveOptions,
+  { ifExists = false, force = false, dryRun = false, yes = false }: RemoveOptions,
 ): Promise<void> {
   await withClient(target, async (client) => {
     const names = await expandPatterns(client, patterns, ifExists);
@@ -595,15 +597,18 @@ export async function remove(
         throw new CommandError(CommandExit.rejected, problem, "to accept that, add --force");
       printMessage(`pyralog: warning: ${problem}`);
     }
+    const existing = yes && !dryRun ? [] : (await client.admin.cluster(names)).topics;
+    if (dryRun)
+      return showDryRun(
+        client,
+        format,
+        existing.map(({ name }) => name),
+        null,
+      );
+    for (const { name } of existing) await printLoss(client, name, null);
     const waiting = await countWaiting(client, names);
     const labelOf = (name: string): string =>
       waiting(name) === 0 ? name : `${name} (with ${describeWaiting(waiting(name))})`;
-    for (const { name: topic, partitions } of yes
-      ? []
-      : (await client.admin.cluster(names)).topics) {
-      const all = { topic, partitions: partitions.map((each) => each.partition), before: Infinity };
-      await printLoss(client, all, ", and all offsets of its groups");
-    }
     await confirm(`Delete ${names.map(labelOf).join(", ")} and all records?`, yes);
     for (const name of names) {
       try {

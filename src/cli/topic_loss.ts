@@ -1,18 +1,9 @@
 // Says what a trim or the deletion of a topic would remove, and what its export leaves out.
 
-import { type Client, KafkaError, Time, UnreachableError } from "../client/client.ts";
+import type { TopicLoss, Trim } from "../admin/admin.ts";
+import { type Client, KafkaError, UnreachableError } from "../client/client.ts";
 import { holdsConfig, parseHolds } from "../contracts/operations/queue_holds.ts";
-import { plural } from "../text/plural.ts";
-import { printMessage } from "./terminal.ts";
-import { countUsed } from "../contracts/operations/offset_gaps.ts";
-import { gapsOf } from "../client/internal.ts";
-
-interface Selection {
-  readonly topic: string;
-  readonly partitions: readonly number[];
-  /** The records below this offset are removed. Infinite for all. */
-  readonly before: number;
-}
+import { type Format, printMessage, show } from "./terminal.ts";
 
 async function queuesOf(admin: Client["admin"], topic: string): Promise<string[]> {
   const holds = (await admin.topicConfigs(topic)).find(({ name }) => name === holdsConfig);
@@ -31,47 +22,34 @@ export async function warnOfQueues({ admin }: Client, topic: string): Promise<vo
     );
 }
 
-/** Returns such a text as "4 records", or "4 records, with 3 unfinished jobs of queue workers". */
-async function describeLoss({ admin }: Client, { topic, partitions, before }: Selection) {
-  const offsetsAt = (timestamp: number) =>
-    admin.availableOffsets(partitions.map((partition) => ({ topic, partition, timestamp })));
-  const [starts, ends] = await Promise.all([offsetsAt(Time.earliest), offsetsAt(Time.latest)]);
-  const metadata = await admin.topic(topic);
-  const logs = partitions.flatMap((partition, i) => {
-    const start = starts[i]?.offset;
-    const end = ends[i]?.offset;
-    return start === undefined || end === undefined ? [] : [{ partition, start, end }];
-  });
-  const sum = (counts: readonly number[]) => counts.reduce((total, each) => total + each, 0);
-  const removedFrom = (partition: number, offset: number, end: number) =>
-    countUsed(gapsOf(metadata, partition), offset, Math.min(before, end));
-  const records = plural(
-    sum(logs.map(({ partition, start, end }) => removedFrom(partition, start, end))),
-    "record",
-  );
-  const parts = [logs.length < partitions.length ? `at least ${records}` : records];
-  for (const group of await queuesOf(admin, topic)) {
-    const lags = (await admin.groups.lag(group)).filter((each) => each.topic === topic);
-    // A queue that has not read a partition has all of its jobs before it.
-    const counts = logs.map(({ partition, start, end }) => {
-      const { offset, lag } = lags.find((each) => each.partition === partition) ?? {};
-      return Math.min(lag ?? Infinity, removedFrom(partition, Math.max(offset ?? 0, start), end));
-    });
-    const bound = logs.some(({ end }) => before < end) ? "up to " : "";
-    if (sum(counts) > 0)
-      parts.push(`${bound}${plural(sum(counts), "unfinished job")} of queue ${group}`);
-  }
-  return parts.join(", with ");
+function printSummary({ topic, summary }: TopicLoss): void {
+  for (const sentence of summary) printMessage(`${topic}: ${sentence}`);
 }
 
 /** The right to delete does not include the rights to count, so a count that fails is left out. */
-export async function printLoss(client: Client, selection: Selection, suffix = ""): Promise<void> {
+export async function printLoss({ admin }: Client, topic: string, trim: Trim | null) {
   try {
-    printMessage(
-      `${selection.topic}: this deletes ${await describeLoss(client, selection)}${suffix}`,
-    );
+    printSummary(await admin.previewLoss(topic, trim));
   } catch (error) {
     if (!(error instanceof KafkaError || error instanceof UnreachableError)) throw error;
-    printMessage(`${selection.topic}: cannot count what this deletes: ${error.message}`);
+    printMessage(`${topic}: cannot count what this deletes: ${error.message}`);
   }
+}
+
+/** `trim` is null for a deletion. */
+export async function showDryRun(
+  { admin }: Client,
+  format: Format,
+  topics: readonly string[],
+  trim: Trim | null,
+): Promise<void> {
+  const losses: TopicLoss[] = [];
+  for (const topic of topics) losses.push(await admin.previewLoss(topic, trim));
+  for (const loss of losses) printSummary(loss);
+  await show(format, losses, losses, [
+    { header: "TOPIC", value: ({ topic }) => topic },
+    { header: "LOST RECORDS", value: ({ lost }) => lost.records ?? "unknown" },
+    { header: "KEPT RECORDS", value: ({ kept }) => kept.records ?? "unknown" },
+  ]);
+  printMessage("nothing was changed (--dry-run)");
 }

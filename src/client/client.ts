@@ -42,6 +42,7 @@ export type {
   NewTopic,
   JobEffect,
   QueueListing,
+  QueueRemoval,
   QueueSummary,
   Reset,
   ResetRequest,

@@ -43,6 +43,5 @@ export function formatKeeping({ hold, retentionMs, retentionBytes, isCompacted }
   if (limits.length > 0)
     return `deleted ${limits.join(", or ")}${hold === null ? "; the queue has no hold" : ""}`;
   if (hold === null) return "kept, because the topic has no retention limit";
-  const lapse = hold === "first-use" ? "; declare the queue, so that its hold cannot lapse" : "";
-  return `kept beyond the default retention${lapse}`;
+  return "kept beyond the default retention";
 }

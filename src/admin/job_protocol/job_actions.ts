@@ -1,6 +1,7 @@
 // Retries, rejects and cancels single jobs, or the jobs of one key (ADR 305).
 
 import type { AlterJobsRequest } from "../../../proto/kafka/1071_alter_jobs.ts";
+import { ErrorCode } from "../../base/error_code.ts";
 import { topicId } from "../../base/ids.ts";
 import { JobAction, jobsPerRequestMax } from "../../contracts/log/jobs.ts";
 import { deadLetterMessageCharsMax } from "../../limits/limits.ts";
@@ -21,7 +22,7 @@ import {
 } from "./jobs.ts";
 import type { QueueId } from "../queues.ts";
 
-export type JobActionName = keyof typeof JobAction;
+export type JobActionName = Exclude<keyof typeof JobAction, "clear">;
 
 /**
  * Returns how many jobs have changed. Except in a cancel, that lacks those of an attempt whose response was
@@ -60,12 +61,12 @@ export async function alterJobs(
   // Without an outcome, a lookup would report an earlier job of the ID. The last ones go with the action.
   while (delayedIds.length > jobsPerRequestMax) {
     const outcomes = { delayedIds: delayedIds.splice(-jobsPerRequestMax) };
-    await send(host, queue, 0, { action: JobAction.cancel, reason: "", ...outcomes });
+    await sendAlterJobs(host, queue, 0, { action: JobAction.cancel, ...outcomes });
   }
   for (const partition of partitions)
     for (let fromOffset = 0; fromOffset >= 0;) {
       const request = { ...fields, fromOffset, delayedFrom, delayedIds: delayedIds.splice(0) };
-      const response = await send(host, queue, partition, request);
+      const response = await sendAlterJobs(host, queue, partition, request);
       for (const each of response.counts) count += each;
       fromOffset = key === null ? -1 : response.nextOffset;
       delayedFrom = response.nextDelayedOffset;
@@ -73,17 +74,30 @@ export async function alterJobs(
   return count;
 }
 
-function send(
+export function sendAlterJobs(
   host: JobHost,
   queue: QueueId,
   partition: number,
-  fields: Partial<AlterJobsRequest> & Pick<AlterJobsRequest, "action" | "reason" | "delayedIds">,
+  fields: Partial<AlterJobsRequest> & Pick<AlterJobsRequest, "action">,
 ) {
   const token = topicId(newCancelToken());
-  const request = { ...selectAll(queue, partition), token, delayedFrom: -1, ...fields };
-  return host.atLeader({ ...queue, partition }, async (node) =>
-    checkResult(node, await requireJobs(node).call("AlterJobs", request), `queue ${queue.topic}`),
-  );
+  const request = {
+    ...selectAll(queue, partition),
+    token,
+    reason: "",
+    delayedIds: [],
+    delayedFrom: -1,
+    ...fields,
+  };
+  return host.atLeader({ ...queue, partition }, async (node) => {
+    const response = await requireJobs(node).call("AlterJobs", request);
+    // That is how a node rejects an action that it does not know.
+    if (request.action === JobAction.clear && response.errorCode === ErrorCode.INVALID_REQUEST) {
+      const message = `the leader of ${queue.topic}/${partition} cannot clear a queue; upgrade every node to Pyralog 0.11.0 or later`;
+      throw node.errorOf(response.errorCode, "", message);
+    }
+    return checkResult(node, response, `queue ${queue.topic}`);
+  });
 }
 
 /** For a queue that does not order its delays. It comes first, because a job moves from the delay topic to the queue and never back. */

@@ -216,6 +216,10 @@ export class Gateway {
     return this.#host.node.broker.image.topicByName(name);
   }
 
+  isDeclared(group: string): boolean {
+    return this.#host.node.broker.shares.rulesOf(group).isDeclared;
+  }
+
   isTracked(group: string): boolean {
     return this.#host.node.broker.shares.rulesOf(group).isTracked;
   }

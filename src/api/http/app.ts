@@ -30,6 +30,7 @@ import { mirrorRoutes } from "./routes/mirrors.ts";
 import { monitoringRoutes } from "./routes/monitoring.ts";
 import { placementRoutes } from "./routes/placement.ts";
 import { produceRoutes } from "./routes/produce.ts";
+import { queueRemovalRoutes } from "./routes/queue_removals.ts";
 import { queueRoutes } from "./routes/queues.ts";
 import { quotaRoutes } from "./routes/quotas.ts";
 import { registryErrorResponse, registryPrefix } from "./routes/registry/protocol.ts";
@@ -108,6 +109,7 @@ export function createApi(
         .use(groupRoutes(gateway))
         .use(groupPollRoutes(gateway))
         .use(queueRoutes(gateway))
+        .use(queueRemovalRoutes(gateway))
         .use(jobRoutes(gateway))
         .use(deadJobRoutes(gateway))
         .use(delayRoutes(gateway))

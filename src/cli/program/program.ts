@@ -17,6 +17,7 @@ import { addBench, addConsume, addProduce, addTransfer, addDelayed } from "./rec
 import { addSchema } from "./schema_commands.ts";
 import { addAcl, addProfile, addQuota, addUser } from "./security_commands.ts";
 import { addJob } from "./job_commands.ts";
+import { addQueueActions } from "./queue_action_commands.ts";
 import { addGroup, addQueue, addTopic, addTxn } from "./topic_commands.ts";
 
 /**
@@ -68,6 +69,7 @@ export function createProgram(dependencies: CliDependencies): Command {
   addTopic(program);
   addGroup(program);
   addQueue(program);
+  addQueueActions(program);
   addJob(program);
   addDelayed(program);
   addTxn(program);

@@ -99,6 +99,10 @@ export function addConsume(program: Command): void {
     .option("--to <position>", "stop before this position")
     .option("-g, --group <name>", "join this consumer group and resume at its committed offsets")
     .option("--share", "with --group, take records from a share group and accept those printed")
+    .option(
+      "--allow-expiry",
+      "with --share, run even if this user cannot keep retention from deleting jobs",
+    )
     .option("-f, --follow", "keep waiting for new records");
   const tail = program
     .command("tail")
@@ -154,7 +158,7 @@ export function addConsume(program: Command): void {
     "pyralog consume orders --from -1h -o json",
     "pyralog consume orders --raw -n 10",
     "pyralog consume orders -g billing -f",
-    "pyralog consume jobs -g workers --share",
+    "pyralog consume jobs -g jobs --share",
     "pyralog consume orders --key c-42",
     "pyralog consume orders --key c-42 --last 1",
     "pyralog consume orders --where 'value.total > 100' --from -2h --to -1h",

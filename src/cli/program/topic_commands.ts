@@ -117,6 +117,7 @@ function addTopicDataCommands(parent: Command): void {
     .argument("<topic>")
     .option("-p, --partition <number>", "trim only this partition")
     .requiredOption("--before <offset>", 'first offset to keep, or "end"')
+    .option("--dry-run", "only count what would be lost and what would stay")
     .option(...yes);
   trim.action(async (name: string) =>
     (await import("../topic.ts")).trim(globals(trim), format(trim), name, trim.opts()),
@@ -129,9 +130,10 @@ function addTopicDataCommands(parent: Command): void {
     .argument("<topics...>", "names, or quoted patterns such as 'test-*'")
     .option("--if-exists", "skip topics that do not exist")
     .option("--force", "also delete an internal topic, such as _schemas")
+    .option("--dry-run", "only count what would be lost and what would stay")
     .option(...yes);
   remove.action(async (names: readonly string[]) =>
-    (await import("../topic.ts")).remove(globals(remove), names, remove.opts()),
+    (await import("../topic.ts")).remove(globals(remove), format(remove), names, remove.opts()),
   );
 }
 
@@ -217,7 +219,7 @@ export function addGroup(program: Command): void {
       settings.opts(),
     ),
   );
-  examples(settings, "pyralog group config workers --set share.record.lock.duration.ms=60s");
+  examples(settings, "pyralog group config emails --set share.record.lock.duration.ms=60s");
   const retry = parent
     .command("retry")
     .description("deliver a queue's jobs that wait for a retry now")
@@ -266,7 +268,7 @@ export function addGroup(program: Command): void {
 }
 
 export function addQueue(program: Command): void {
-  const parent = program.command("queue").description("declare and inspect work queues");
+  const parent = program.command("queue").description("manage work queues");
   const list = parent.command("list").alias("ls").description("list queues with their jobs");
   list.action(async () => (await import("../queue.ts")).list(globals(list), format(list)));
   const describe = parent

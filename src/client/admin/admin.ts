@@ -22,6 +22,7 @@ import { tablesOf } from "../consumer/copysets.ts";
 import { KafkaError } from "../errors.ts";
 import { Groups } from "./groups.ts";
 import { Queues } from "./queues.ts";
+import { removalHostOf } from "./removal_host.ts";
 import { checkBucket, describeHealth, type HealthReport } from "./health.ts";
 import {
   backoffMs,
@@ -129,11 +130,10 @@ export class Admin {
   readonly keys = {
     /** Returns a few sentences about what the config changes would do to a topic's keys. */
     previewConfigs: this.#atController(admin.describeKeyChanges),
-    /** Returns what deleting records would do to a topic's keys, or null. */
-    previewTrim: this.#atController(admin.describeKeyTrim),
     /** Returns those of the topics that are keyed, and expire by the cluster's default retention. */
     findExpiring: this.#atController(admin.findExpiringKeyedTopics),
   };
+  readonly #removals: admin.RemovalHost;
   /** Consumer groups and their offsets. */
   readonly groups: Groups;
   /** Work queues, with their settings and jobs. */
@@ -149,7 +149,11 @@ export class Admin {
   constructor(network: Network) {
     this.#network = network;
     this.groups = new Groups(network);
-    this.queues = new Queues(network, this);
+    this.#removals = removalHostOf(network, {
+      deleteTopic: (name) => this.deleteTopic(name),
+      deleteGroup: (group) => this.groups.delete(group),
+    });
+    this.queues = new Queues(network, this, this.#removals);
     this.transactions = new Transactions(network);
     this.delays = new Delays(network);
   }
@@ -401,6 +405,11 @@ export class Admin {
   deleteRecords(topic: string, partition: number, before: number): Promise<number> {
     const id = { topic, partition };
     return atLeader(this.#network, id, (node) => admin.deleteRecords(node, id, before));
+  }
+
+  /** For the CLI: what a trim, or with null the topic's deletion, would remove. @internal */
+  previewLoss(topic: string, trim: admin.Trim | null): Promise<admin.TopicLoss> {
+    return admin.previewTopicLoss(this.#removals, topic, trim);
   }
 
   /** Returns the size of every replica of a topic (null: of all topics). */

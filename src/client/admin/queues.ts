@@ -3,7 +3,7 @@
 import * as admin from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { checkArgument, checkOptions, groupName, topicName } from "../arguments/arguments.ts";
-import { queueRules } from "../arguments/declaration_rules.ts";
+import { clearRules, deleteRules, queueRules } from "../arguments/declaration_rules.ts";
 import { KafkaError, UsageError } from "../errors.ts";
 import type { Connection } from "../network/connection.ts";
 import type { Network, TopicMetadata } from "../network/network.ts";
@@ -15,19 +15,29 @@ interface TopicWaiter {
   waitForTopic(name: string, partitions: number): Promise<unknown>;
 }
 
+/** Default: the topic's name. */
+type InGroup = { readonly group?: string | undefined };
+
 const usageCodes: readonly number[] = [ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST];
 
+function explain(cause: unknown): never {
+  const isUsage = cause instanceof KafkaError && usageCodes.includes(cause.code);
+  throw isUsage ? new UsageError(cause.message, { cause }) : cause;
+}
+
 /**
- * Lists queues and changes their settings. `admin.groups` resets, retries and deletes them.
+ * Lists, declares, clears and deletes queues. `admin.groups` resets, retries and pauses them.
  * @example
  * const { queues } = await client.admin.queues.list();
  */
 export class Queues {
   readonly #network: Network;
   readonly #admin: TopicWaiter;
+  readonly #removals: admin.RemovalHost;
   readonly #jobs = new Map<string, QueueJobs>();
 
-  constructor(network: Network, owner: TopicWaiter) {
+  constructor(network: Network, owner: TopicWaiter, removals: admin.RemovalHost) {
+    this.#removals = removals;
     this.#network = network;
     this.#admin = owner;
   }
@@ -71,6 +81,35 @@ export class Queues {
     return this.#declare({ topic, group }, settings);
   }
 
+  /** Like a queue's own `clear`. */
+  clear(topic: string, options: admin.ClearOptions & InGroup = {}): Promise<admin.QueueRemoval> {
+    checkArgument("queues.clear", "topic", topic, topicName);
+    checkOptions("queues.clear", options, { ...clearRules, group: groupName });
+    const id = { topic, group: options.group ?? topic };
+    return admin.clearQueue(this.#removals, id, options).catch(explain);
+  }
+
+  /** Like a queue's own `delete`. */
+  delete(topic: string, options: admin.DeleteOptions & InGroup = {}): Promise<admin.QueueRemoval> {
+    checkArgument("queues.delete", "topic", topic, topicName);
+    checkOptions("queues.delete", options, { ...deleteRules, group: groupName });
+    const id = { topic, group: options.group ?? topic };
+    return admin
+      .deleteQueue(this.#removals, id, options)
+      .catch(explain)
+      .finally(() => this.jobsOf(id).forgetTracking());
+  }
+
+  /**
+   * Lets the default retention delete the queue's unfinished jobs, until its next worker or declaration.
+   * @throws UsageError if the queue has no hold.
+   */
+  endHold(topic: string, options: InGroup = {}): Promise<void> {
+    checkArgument("queues.endHold", "topic", topic, topicName);
+    checkOptions("queues.endHold", options, { group: groupName });
+    return admin.endHold(this.#removals, { topic, group: options.group ?? topic }).catch(explain);
+  }
+
   async #declare(
     id: { readonly topic: string; readonly group: string | undefined },
     settings: admin.QueueSettings,
@@ -86,10 +125,8 @@ export class Queues {
     this.#network.connectAheadOfLookup(group);
     // If the topic exists already, this lookup spares the wait for it.
     const existing = this.#admin.findTopic(topic);
-    const queue = await this.#network.atCoordinator(group, declare).catch((cause: unknown) => {
-      const isUsage = cause instanceof KafkaError && usageCodes.includes(cause.code);
-      throw isUsage ? new UsageError(cause.message, { cause }) : cause;
-    });
+    const queue = await this.#network.atCoordinator(group, declare).catch(explain);
+    if (settings.allowExpiry === true) this.jobsOf({ topic, group }).allowsExpiry = true;
     this.#jobs.get(`${topic} ${group}`)?.forgetTracking();
     if (((await existing)?.partitions.length ?? 0) < queue.partitions)
       await this.#admin.waitForTopic(topic, queue.partitions);

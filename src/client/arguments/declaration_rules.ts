@@ -48,3 +48,6 @@ export const queueRules = {
   concurrencyPerKey: orNull(limit),
   rateLimit: orNull(rateLimit),
 };
+
+export const clearRules = { delayed: flag, dryRun: flag };
+export const deleteRules = { topic: flag, dryRun: flag };

@@ -88,7 +88,7 @@ export async function resultOf(
     throw new JobError(
       "removed",
       id,
-      "was removed by a trim, retention or a reset before it finished",
+      "was removed by a clear, a trim, retention or a reset before it finished",
     );
   if (job?.state !== "done") {
     const unknown = job === null ? "it was never sent, or its outcome has expired" : null;

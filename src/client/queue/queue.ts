@@ -16,7 +16,7 @@ import {
   text,
   textOrBytes,
 } from "../arguments/arguments.ts";
-import { queueRules } from "../arguments/declaration_rules.ts";
+import { clearRules, deleteRules, queueRules } from "../arguments/declaration_rules.ts";
 import { jobRules, oneJobRules, selectionRules } from "../arguments/job_rules.ts";
 import { HandlerRunner, workerRules } from "../consumer/attempt.ts";
 import type {
@@ -255,7 +255,9 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     options: WorkOptions = {},
   ): Promise<void> {
     checkArgument("work", "the handler", handler, callback);
-    checkOptions("work", options, { ...workerRules, untilEmpty: flag });
+    checkOptions("work", options, { ...workerRules, untilEmpty: flag, allowExpiry: flag });
+    const { allowExpiry = this.#jobs.allowsExpiry } = options;
+    const subscription = { group: this.group, topics: [this.name] };
     const { network } = this.host;
     const codec = this.#resultCodec;
     const run =
@@ -264,7 +266,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
         : async (job: Job<T> & JobAttempt) => job.setResult(await handler(job), codec);
     const runner = new HandlerRunner(this.group, this.codec, run, options);
     return this.host.run(
-      () => new QueueWorker(network, { group: this.group, topics: [this.name] }, runner, options),
+      () => new QueueWorker(network, subscription, runner, { ...options, allowExpiry }),
       options.signal,
     );
   }
@@ -480,6 +482,31 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   /** Ends a `pause`. */
   resume(): Promise<void> {
     return this.host.admin.groups.resume(this.group);
+  }
+
+  /**
+   * Removes the jobs that wait for a worker or for a retry, while the workers run. Running and prefetched
+   * jobs, schedules and dead jobs stay. The result counts what is lost and what stays.
+   * @throws UsageError with `delayed`, if the topic has another queue.
+   * @example
+   * const { lost } = await emails.clear({ delayed: true });
+   */
+  clear(options: admin.ClearOptions = {}): Promise<admin.QueueRemoval> {
+    checkOptions("clear", options, clearRules);
+    return this.host.admin.queues.clear(this.name, { ...options, group: this.group });
+  }
+
+  /**
+   * Deletes the queue's group, settings, hold and dead letters. Its topic stays, with its delayed jobs and
+   * schedules, unless `topic` is set. The result counts what is lost and what stays.
+   * @throws KafkaError NON_EMPTY_GROUP while the queue has workers or running jobs.
+   * @throws UsageError with `topic`, if the topic has another queue.
+   * @example
+   * const { lost, kept } = await emails.delete({ topic: true, dryRun: true });
+   */
+  delete(options: admin.DeleteOptions = {}): Promise<admin.QueueRemoval> {
+    checkOptions("delete", options, deleteRules);
+    return this.host.admin.queues.delete(this.name, { ...options, group: this.group });
   }
 
   /**

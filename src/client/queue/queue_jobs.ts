@@ -16,7 +16,7 @@ interface Confirmation {
 const trackingAgeMsMax = 30_000;
 
 /** Each `lane` has a connection of its own. */
-function hostOf(network: Network, lane = ""): admin.DeadJobHost {
+export function jobHostOf(network: Network, lane = ""): admin.DeadJobHost {
   return {
     errorOf: (code, subject, message) => new KafkaError(code, subject, message),
     partitionCount: async (topic) => (await network.topic(topic)).partitions.length,
@@ -37,6 +37,8 @@ export class QueueJobs {
   readonly host: admin.DeadJobHost;
   readonly waits: admin.JobWaits;
   readonly lookups: admin.JobLookups;
+  /** A declaration by this client has accepted expiry, so its workers do too. */
+  allowsExpiry = false;
   #tracking: admin.Tracking | null = null;
   #checkedAt = 0;
   /** While the tracking is being checked: the calls that wait for that, in order. */
@@ -47,9 +49,9 @@ export class QueueJobs {
 
   constructor(network: Network, queue: admin.QueueId) {
     this.queue = queue;
-    this.host = hostOf(network);
+    this.host = jobHostOf(network);
     const waitHost = {
-      hostOf: (lane: number) => hostOf(network, `wait ${lane} ${queue.group} `),
+      hostOf: (lane: number) => jobHostOf(network, `wait ${lane} ${queue.group} `),
       isTransient: (error: unknown) => isTransient(error) && !isUnknownTopic(error),
     };
     this.waits = new admin.JobWaits(waitHost, queue);

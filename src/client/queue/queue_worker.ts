@@ -43,6 +43,11 @@ import { finish, type Job, putBack, type SessionHost, ShareSession } from "./sha
 export interface WorkOptions extends WorkerOptions {
   /** Return once no job is available. It waits for a rate limit, but not for a retry or a pause. */
   readonly untilEmpty?: boolean | undefined;
+  /**
+   * Run although retention may delete unfinished jobs. That is the case if the queue has no hold, and this user
+   * lacks AlterConfigs on its topic. Default: false, unless this client has passed it to `declare`.
+   */
+  readonly allowExpiry?: boolean | undefined;
   /** For the chaos tests: a job has arrived from a fetch sent at `performance.now()`. @internal */
   readonly onFetched?: (job: PartitionId & { readonly offset: number }, sentAt: number) => void;
   /** For the chaos tests: the leader has confirmed an accept. @internal */
@@ -140,6 +145,7 @@ export class QueueWorker {
       subscription.group,
       this.#topics,
       this.#retries,
+      options.allowExpiry ?? false,
     );
     this.#host = {
       member: this.#membership.member,

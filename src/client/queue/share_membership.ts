@@ -35,6 +35,7 @@ export class ShareMembership {
   readonly #network: Network;
   readonly #topics: readonly string[];
   readonly #retries: RetryPolicy;
+  readonly #allowsExpiry: boolean;
   #epoch = 0;
   /** The last heartbeat had a response, so the coordinator and the member agree. */
   #isInSync = false;
@@ -43,7 +44,14 @@ export class ShareMembership {
   #isLeaving = false;
   #wake = (): void => undefined;
 
-  constructor(network: Network, group: string, topics: readonly string[], retries: RetryPolicy) {
+  constructor(
+    network: Network,
+    group: string,
+    topics: readonly string[],
+    retries: RetryPolicy,
+    allowsExpiry: boolean,
+  ) {
+    this.#allowsExpiry = allowsExpiry;
     this.member = { groupId: group, memberId: crypto.randomUUID() };
     this.#network = network;
     this.#topics = topics;
@@ -119,7 +127,7 @@ export class ShareMembership {
       const use = (node: Connection) =>
         node.supportsLevel(extensionsLevel) && !node.supports(apis.UseQueue)
           ? checkDeclared(node, topic, group)
-          : useQueue(node, { topic, group }).catch((error: unknown) => {
+          : useQueue(node, { topic, group }, this.#allowsExpiry).catch((error: unknown) => {
               if (!(error instanceof KafkaError && isUnknownTopic(error))) throw error;
             });
       await this.#retries.run(async () => {

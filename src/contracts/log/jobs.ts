@@ -44,7 +44,7 @@ export const JobState = {
   canceled: 32,
   /** It was dropped, because its ID had an unfinished job. */
   duplicate: 64,
-  /** A trim, retention or a reset has taken it away. This is the last bit of an int8. */
+  /** A clear, a trim, retention or a reset has taken it away. This is the last bit of an int8. */
   removed: -128,
   /** It is no bit: only a lookup by ID reports it, and only from DescribeJobs v1 on. */
   delayed: 3,
@@ -60,6 +60,8 @@ export const JobAction = {
   reject: 1,
   /** Finishes a waiting or retrying job of a tracked queue. */
   cancel: 2,
+  /** Finishes all waiting and retrying jobs of any queue. */
+  clear: 3,
 } as const;
 
 /** What does not start until a postponed job is due. Only a tracked queue has `key` and `queue`. */

@@ -50,6 +50,11 @@ export const QueueConfig = {
   deadLetterSources: "pyralog.dead.letter.sources",
 } as const;
 
+/** The dead-letter topic that a queue gets unless it chooses one. */
+export function deadLetterNameOf(group: string, prefix = "dlq."): string {
+  return prefix + group.replace(/[^a-zA-Z0-9._-]/g, "-");
+}
+
 /** A `rejected` or `exhausted` record is waiting for its dead letter. Kafka calls both Archiving. */
 export const RecordState = {
   available: 0,
@@ -101,7 +106,7 @@ export interface DeliveryState {
   readonly backoffs?: { readonly count: number; readonly end: number } | null;
   /** Only in a leader's last save. `runs` has these records as available. */
   readonly locks?: readonly StoredLock[];
-  /** If set, `runs` only marks the records that were finished before the group became ordered. */
+  /** If set, `runs` only marks the records that were finished before the group became ordered, or cleared. */
   readonly ordered?: OrderedState | null;
   /** Set in a tracked queue (ADR 300), whose `ordered` has its scan offset, its counts and its active jobs. */
   readonly tracked?: {

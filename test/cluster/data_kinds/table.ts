@@ -155,7 +155,7 @@ export const table = {
   deleteGroup: {
     title: "Deleting a group",
     explanation:
-      "`pyralog group delete` forgets which jobs are finished, and ends the group's holds. The records stay in the topic until they expire, and dead letters stay in their own topic.",
+      "`pyralog group delete` forgets which jobs are finished, and ends the group's holds. The records stay in the topic until they expire, and dead letters stay in their own topic. [`pyralog queue delete`](../jobs/clearing.md#delete-a-queue) also removes a queue's settings and dead letters.",
     cells: {
       records: kept,
       offsets: removed(/all committed offsets/),
@@ -336,7 +336,7 @@ ${rows.map(({ title, cells }) => line([title, ...kinds.map((kind) => textOf(cell
 | Outcome | Meaning |
 |:--|:--|
 | kept | The data is unchanged, or the other cluster has all of it. |
-| removed | The data is deleted. A command of the CLI first says what it would remove, and how much. The HTTP API and Kafka's own tools do not ask, and neither the console nor the HTTP API counts the unfinished jobs before a trim or a topic's deletion. |
+| removed | The data is deleted. A command of the CLI first says what it would remove, and how much. The HTTP API and Kafka's own tools do not ask. Over HTTP, a dry run gives the same counts for a trim or a deletion. |
 | refused | The command fails, and changes nothing. |
 | not copied | The data stays where it is, and the copy lacks it. |
 | hidden | The user can no longer read the data. |

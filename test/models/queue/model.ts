@@ -7,7 +7,7 @@
 //                      -> retrying -> running ...
 //                      -> dead        the last attempt has failed, or the job was rejected
 //   waiting, retrying  -> canceled    by a cancel, or by a newer job of its ID
-//                      -> removed     by a trim, retention or a reset
+//                      -> removed     by a clear, a trim, retention or a reset
 //   duplicate                         its ID had an unfinished job, so it never waited
 //
 // The model has no clock. A delay is either short, and ends at `passTime`, or long. A backoff or a
@@ -494,6 +494,23 @@ export function deleteGroup(topic: Topic, queue: Queue): void {
     settings: queue.settings,
     isPaused: queue.isPaused,
   });
+}
+
+/** Delayed jobs belong to the topic, so only its sole queue may clear them. Schedules stay. */
+export function clear(topic: Topic, queue: Queue, withDelayed: boolean): void {
+  if (withDelayed && queuesOf(topic).length > 1) throw new Rejection(/other queue/);
+  for (const { job, isSchedule } of withDelayed ? topic.delayed : [])
+    if (!isSchedule) cancelDelayed(topic, { id: job.id });
+  for (const row of queue.rows.filter(isQueued)) end(queue, row, "removed");
+}
+
+/** The queue's settings and dead letters go with it, and its topic only on request. */
+export function deleteQueue(topic: Topic, queue: Queue, withTopic: boolean): void {
+  if (withTopic && queuesOf(topic).length > 1) throw new Rejection(/other queue/);
+  deleteGroup(topic, queue);
+  topic.queues.set(queue.group, newQueue(queue.group));
+  topic.deadLetters = topic.deadLetters.filter(({ group }) => group !== queue.group);
+  if (withTopic) recreate(topic);
 }
 
 /** Deletes the topic, and creates an empty one with its name. The dead letters and the settings stay. */

@@ -136,11 +136,4 @@ export const openDifferences: readonly OpenDifference<State>[] = [
       (queueOf(found)?.rows ?? []).some(({ state, blocks }) => state === "retrying" && !blocks) &&
       hasRun(found, new RegExp(`${groupOf(found)}\\.declare\\((?!.*trackJobs)`)),
   },
-  {
-    name: "second-topic-changes-queue",
-    fault:
-      "declaring another topic with a queue's group succeeds, and changes that queue's settings",
-    matches: (found) =>
-      found.view === "result" && lastLine(found).includes(".declareForAnotherTopic("),
-  },
 ];

@@ -5,6 +5,7 @@ import type { Steps, Subject } from "../harness/subject.ts";
 import { openDifferences } from "./open_differences.ts";
 import { newTopic } from "./model.ts";
 import * as operator from "./operations.ts";
+import * as removals from "./removals.ts";
 import type { QueueStep, State } from "./step.ts";
 import * as steps from "./steps.ts";
 import { System } from "./system.ts";
@@ -61,7 +62,10 @@ const lines = weighted<Line>(
   [80, steps.redrive],
   [90, concurrent],
   [50, operator.declare],
-  [1, operator.declareForAnotherTopic],
+  [4, operator.declareForAnotherTopic],
+  [25, removals.clear],
+  [5, removals.deleteQueue],
+  [8, removals.previewTopicLoss],
   [10, operator.configure],
   [10, operator.pause],
   [400, operator.resume],

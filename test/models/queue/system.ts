@@ -59,7 +59,7 @@ function queryOf(fields: object): string {
 }
 
 /** `{ ifExists: "skip" }` becomes `--if-exists skip`. */
-function flagsOf(fields: object): string[] {
+export function flagsOf(fields: object): string[] {
   return defined(fields).flatMap(([name, value]) => [
     `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`,
     value,

@@ -98,7 +98,11 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/groups/:group/poll": { body: { topic: "$" }, needs: readTopic },
   "POST /v1/groups/:group/ack": { body: { lease: "forged" }, status: 422 },
   // The group has committed offsets, so it is not a share group.
-  "POST /v1/groups/:group/receive": { body: { topic: "$" }, needs: readTopic, status: 422 },
+  "POST /v1/groups/:group/receive": {
+    body: { topic: "$", allowExpiry: true },
+    needs: readTopic,
+    status: 422,
+  },
   // test/node/client/permissions.test.ts covers what it hides.
   "GET /v1/queues": { needs: [] },
   "GET /v1/groups/:group/dead-letters": { status: 422 },
@@ -115,6 +119,10 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
     ...unknownReceipt,
     body: { ...unknownReceipt.body, delayMs: 1 },
   },
+  // The topic has no queue.
+  "POST /v1/queues/:topic/clear": { body: {}, status: 404 },
+  "DELETE /v1/queues/:topic": { needs: [["DescribeConfigs", "Group"]], status: 404 },
+  "DELETE /v1/queues/:topic/hold": { status: 422 },
   "POST /v1/groups/:group/pause": { status: 422 },
   "POST /v1/groups/:group/resume": { status: 422 },
   "POST /v1/groups/:group/jobs": { body: { value: 1 }, needs: [["Write", "Topic"]] },

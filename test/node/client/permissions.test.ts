@@ -40,7 +40,7 @@ test("queue: a worker needs only Read, also for its dead letters, and fails with
       headers: { "__dlq.errors.message": "Error: down" },
     });
 
-    // Without Create and AlterConfigs, a first use gets the group's defaults, but no topic and no hold.
+    // Without Create and AlterConfigs, a first use must accept expiry. It gets the group's defaults, but no topic.
     await root.topic("new").declare({ partitions: 1 });
     await root.topic("new").send("job");
     await root.admin.acls.create(
@@ -49,7 +49,9 @@ test("queue: a worker needs only Read, also for its dead letters, and fails with
       }),
     );
     const fail = () => Promise.reject(new PermanentError("down"));
-    await worker.queue("new").work(fail, { untilEmpty: true, onError() {} });
+    const refused = worker.queue("new").work(fail, { untilEmpty: true });
+    expect((await rejectionOf(refused)).message).toContain("allowExpiry");
+    await worker.queue("new").work(fail, { untilEmpty: true, allowExpiry: true, onError() {} });
     const report = async () =>
       root.admin.groups.explainLag(await root.admin.groups.describe("new"));
     expect(await report()).toMatchObject({
@@ -103,9 +105,50 @@ test("queue: a worker needs only Read, also for its dead letters, and fails with
     await root.admin.acls.create([
       { ...read, resourceType: "Group", resourceName: "secret", patternType: "Literal" },
     ]);
-    await worker.queue("jobs", { group: "secret" }).work(() => {}, { untilEmpty: true });
+    await worker
+      .queue("jobs", { group: "secret" })
+      .work(() => {}, { untilEmpty: true, allowExpiry: true });
     const configs = await root.admin.groups.configs("secret");
     expect(configs.find(({ name }) => name === copies)?.value).toBe("false");
+  } finally {
+    await server.dispose();
+  }
+}, 60_000);
+
+test("queue: a clear or a deletion spares a queue that the caller cannot see, and a denial changes nothing", async () => {
+  const server = await Server.start({ node: saslSettings });
+  try {
+    const connect = (user: typeof admin) =>
+      new Client({ bootstrap: [server.address], sasl: { mechanism: "SCRAM-SHA-256", ...user } });
+    await using root = connect(admin);
+    await using service = connect(await createUser(server, "service"));
+    for (const group of ["jobs", "hidden"]) await root.queue("jobs", { group }).declare();
+    await root.queue("jobs").send("job");
+    const grant = (
+      operation: "Read" | "Delete" | "AlterConfigs",
+      resourceType: "Topic" | "Group",
+      resourceName = "jobs",
+    ) =>
+      root.admin.acls.create([
+        { principal: "User:service", operation, resourceType, resourceName },
+      ]);
+    const failureOf = async (call: Promise<unknown>) => (await rejectionOf(call)).message;
+    const queue = service.queue("jobs");
+    await grant("Read", "Topic");
+    await grant("Read", "Group");
+    expect(await failureOf(queue.clear({ delayed: true }))).toContain("has 1 other queue, which");
+    expect((await queue.clear()).lost.waiting).toBe(1);
+    await grant("AlterConfigs", "Group");
+    expect(await failureOf(queue.delete({ topic: true }))).toContain("has 1 other queue, which");
+    expect(await failureOf(queue.delete())).toContain("Delete on topic dlq.jobs");
+    await grant("Delete", "Topic", "dlq.jobs");
+    expect(await failureOf(queue.delete())).toContain("Delete on group jobs");
+    await root.admin.topic("dlq.jobs");
+    await grant("Delete", "Group");
+    expect((await queue.delete()).deletedTopics).toEqual(["dlq.jobs"]);
+    expect(await root.admin.queues.describe("jobs")).toMatchObject([
+      { group: "hidden", waiting: 1 },
+    ]);
   } finally {
     await server.dispose();
   }

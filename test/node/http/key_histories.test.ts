@@ -83,6 +83,10 @@ test("key histories: a limit on a keyed topic's size does not leave it the defau
   for (const name of ["sized-new", "sized-old"]) expect(await overridesOf(name)).toEqual(unlimited);
 });
 
+async function previewTrim(name: string): Promise<string> {
+  return (await client.admin.previewLoss(name, { before: -1 })).summary.join();
+}
+
 test("key histories: a ledger stays one if it has a queue, whichever was declared first", async () => {
   const name = "with-queue";
   await client.queue(name).declare({ allowCompaction: true });
@@ -90,7 +94,7 @@ test("key histories: a ledger stays one if it has a queue, whichever was declare
   expect(await overridesOf(name)).toMatchObject(unlimited);
   await replaceConfigs(name);
   expect(await overridesOf(name)).toMatchObject(unlimited);
-  expect(await client.admin.keys.previewTrim(name)).toContain("is keyed");
+  expect(await previewTrim(name)).toContain("is keyed");
   expect(await client.admin.keys.previewConfigs(name, { "retention.ms": "1d" })).toEqual([
     expect.stringContaining("is keyed"),
   ]);
@@ -104,7 +108,7 @@ test("key histories: the topic of an ordered queue keeps the default retention u
     await client.queue(name).declare({ orderBy: "key" });
     expect(await overridesOf(name)).toMatchObject(keyed);
     expect(await overridesOf(name)).not.toHaveProperty(["retention.ms"]);
-    expect(await client.admin.keys.previewTrim(name)).toBeNull();
+    expect(await previewTrim(name)).not.toContain("is keyed");
   }
   await client.topic("newer-jobs").declare({ orderBy: "key" });
   await client.queue("newer-jobs").declare({ orderBy: "key" });

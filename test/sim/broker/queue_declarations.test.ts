@@ -27,7 +27,7 @@ function configsOf(cluster: ScriptedCluster, group = "g") {
   return Object.fromEntries(cluster.image.configs.of(ConfigResource.group, group));
 }
 
-test("declarations: a group that a Kafka client has started gets only a dead-letter topic", () => {
+test("declarations: a group that a Kafka client has started gets only a dead-letter topic and a hold", () => {
   const cluster = startQueue({});
   new Worker(cluster, "kafka").take();
   expect(configsOf(cluster)).toEqual({});
@@ -36,7 +36,7 @@ test("declarations: a group that a Kafka client has started gets only a dead-let
     [QueueConfig.deadLetterTopic]: "dlq.g",
     [QueueConfig.copiesRecords]: "true",
   });
-  expect(cluster.image.topicByName("t")?.hasHolds).toBe(false);
+  expect(cluster.image.topicByName("t")?.hasHolds).toBe(true);
   expect(declare(cluster)).toMatchObject({ backoffMs: 1000, isHeld: true });
 });
 
@@ -160,15 +160,16 @@ function startTenant() {
     ...(["Create", "Read"] as const).map((each) => allow("tenant", [each, "Topic"], "*")),
   ];
   cluster.commit({ kind: "create-acls", acls });
-  const declareAsTenant = (fields: Request<"DeclareQueue">) => {
+  const askAsTenant = <N extends "DeclareQueue" | "UseQueue">(api: N, fields: Request<N>) => {
     const node = coordinatorOf(cluster);
-    const request = complete(apis.DeclareQueue.request.root.spec, 0, { groupId: "g", ...fields });
-    const call = { ...node.createCall("DeclareQueue", 0, request, 2), principal: "User:tenant" };
+    const request = complete(apis[api].request.root.spec, 0, { groupId: "g", ...fields });
+    const call = { ...node.createCall(api, 0, request, 2), principal: "User:tenant" };
     node.step({ kind: "request", call });
     cluster.tick(200, 50);
-    return responseTo<Response<"DeclareQueue">>(node, "DeclareQueue", call);
+    return responseTo<Response<N>>(node, api, call);
   };
-  return { cluster, declareAsTenant };
+  const declareAsTenant = (fields: Request<"DeclareQueue">) => askAsTenant("DeclareQueue", fields);
+  return { cluster, askAsTenant, declareAsTenant };
 }
 
 test("declarations: without AlterConfigs, a queue has a hold, or fails unless it accepts expiry", () => {
@@ -183,6 +184,48 @@ test("declarations: without AlterConfigs, a queue has a hold, or fails unless it
   configure(cluster, { "pyralog.queue.holds": "g:first-use" }, 2, "t");
   declareAsTenant({ topic: "t" });
   expect(cluster.image.topicByName("t")?.holds.get("g")).toBe("declared");
+});
+
+test("declarations: a worker that can neither find nor set a hold fails, unless it accepts expiry", () => {
+  const { cluster, askAsTenant } = startTenant();
+  const useAsTenant = (needsHold: boolean) => askAsTenant("UseQueue", { topic: "t", needsHold });
+  expect(useAsTenant(true)?.errorMessage).toContain("allowExpiry");
+  expect(configsOf(cluster)).toEqual({});
+  expect([useAsTenant(false)?.errorCode, cluster.image.topicByName("t")?.hasHolds]).toEqual([
+    0,
+    false,
+  ]);
+  expect(useAsTenant(true)?.errorCode).toBe(ErrorCode.TOPIC_AUTHORIZATION_FAILED);
+  expect(
+    ask(coordinatorOf(cluster), "UseQueue", { groupId: "g", topic: "t", needsHold: true })
+      .errorCode,
+  ).toBe(0);
+  expect([useAsTenant(true)?.errorCode, cluster.image.topicByName("t")?.hasHolds]).toEqual([
+    0,
+    true,
+  ]);
+});
+
+test("declarations: none changes the settings of a group that has another topic", () => {
+  const cluster = startQueue({});
+  const withAttempts = (topic: string, value: string) =>
+    declare(cluster, { topic, groupConfigs: [{ name: QueueConfig.attempts, value }] });
+  expect(withAttempts("t", "10").errorCode).toBe(ErrorCode.NONE);
+  const { index } = cluster.image;
+  expect(withAttempts("other", "1").errorMessage).toContain("also has a queue on topic t");
+  expect(cluster.image.index).toBe(index);
+  const unlimited = [{ name: QueueConfig.concurrency, value: "0" }];
+  expect(declare(cluster, { topic: "other", groupConfigs: unlimited }).errorCode).toBe(0);
+  expect(withAttempts("other", "10")).toMatchObject({ errorCode: 0, attempts: 10 });
+  expect(withAttempts("t", "3").errorMessage).toContain("also has a queue on topic other");
+});
+
+test("declarations: an existing queue needs no consent to a compaction that has begun", () => {
+  const cluster = startQueue({});
+  declare(cluster, { groupConfigs: [consent], topicConfigs: [compact] });
+  configure(cluster, { [consent.name]: "false" }, 32, "g");
+  expect(declare(cluster, { topicConfigs: [compact] }).errorCode).toBe(ErrorCode.NONE);
+  expect(declare(cluster, { groupId: "new" }).errorMessage).toContain("--allow-compaction");
 });
 
 test("declarations: one without a group adds no second queue, and names only a visible one", () => {

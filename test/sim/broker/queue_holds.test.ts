@@ -160,29 +160,23 @@ test("holds: a retention of the topic itself deletes jobs, and health reports th
   expect(jobs.health).toEqual([]);
 });
 
-test("holds: that of a first use lapses without workers, also across a restart, and returns with one", () => {
+test("holds: that of a first use lasts without workers, and once it is ended, returns with one", () => {
   const jobs = new Jobs();
   use(jobs.cluster);
   jobs.send([1, 1]);
-  jobs.wait(8000);
   jobs.finish(0, 0);
-  expect(jobs.wait(6000)).toBe(1);
   jobs.cluster.restart(1);
-  expect([jobs.wait(2000), jobs.holds]).toEqual([1, { g: "first-use" }]);
-  expect([jobs.wait(5000), jobs.holds]).toEqual([2, {}]);
-  expect(jobs.health).toEqual([expect.stringContaining("its hold has lapsed")]);
+  expect([jobs.wait(2 * retentionMs), jobs.holds]).toEqual([1, { g: "first-use" }]);
+  expect([...jobs.leader.node.broker.health.reasons()]).toContainEqual(
+    expect.objectContaining({
+      code: "queue-abandoned",
+      remedy: expect.stringContaining('"pyralog queue end-hold t -g g"'),
+    }),
+  );
+  configure(jobs.cluster, { "pyralog.queue.holds": "" }, 2, "t");
+  expect([jobs.wait(), jobs.holds]).toEqual([2, {}]);
   use(jobs.cluster);
   expect(jobs.holds).toEqual({ g: "first-use" });
-});
-
-test("holds: that of a first use lasts if the queue was used for a day", () => {
-  const jobs = new Jobs();
-  use(jobs.cluster);
-  jobs.cluster.tick(86_400_000, 3_600_000);
-  jobs.send([1, 1]);
-  jobs.finish(0, 0);
-  expect([jobs.wait(2 * retentionMs), jobs.holds]).toEqual([1, { g: "first-use" }]);
-  expect(jobs.health).toEqual([expect.stringContaining("queue g has had no worker")]);
 });
 
 test("holds: a queue that a client has declared gets one, but only when its group is first examined", () => {
@@ -227,22 +221,13 @@ test("holds: one that is older than its group lasts while workers use the queue"
   expect([jobs.wait(2000), jobs.holds]).toEqual([0, { g: "first-use" }]);
 });
 
-test("holds: one that a mirror has copied with only the group's start offsets does not lapse", () => {
-  const jobs = new Jobs();
-  configure(jobs.cluster, { "pyralog.queue.holds": "g:first-use" }, 2, "t");
-  const topics = [{ topicName: "t", partitions: [{ partitionIndex: 0, startOffset: 0 }] }];
-  ask(coordinatorOf(jobs.cluster), "AlterShareGroupOffsets", { groupId: "g", topics });
-  jobs.send([1]);
-  expect([jobs.wait(2 * retentionMs), jobs.holds]).toEqual([0, { g: "first-use" }]);
-});
-
-test("holds: an idle member keeps the hold of a first use", () => {
+test("holds: a queue with an idle member is not abandoned", () => {
   const jobs = new Jobs();
   use(jobs.cluster);
   const member = { groupId: "g", memberId: "m", subscribedTopicNames: ["t"] };
   ask(coordinatorOf(jobs.cluster), "ShareGroupHeartbeat", member);
   jobs.send([1]);
-  expect(jobs.wait(2 * retentionMs)).toBe(0);
+  expect([jobs.wait(2 * retentionMs), jobs.health]).toEqual([0, []]);
 });
 
 test("holds: health names an abandoned queue, and deleting its group frees the space", () => {

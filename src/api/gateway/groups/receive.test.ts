@@ -26,6 +26,7 @@ function sessionOf(responses: Budget, partitions: object[], nextSlice: () => Pro
       polls: new Set(),
       endOfTurn: Promise.resolve(),
       sliceFor: () => null,
+      isDeclared: () => true,
       leaderOf: () => 1,
     },
     nextSlice,
@@ -136,6 +137,7 @@ test("receive: a group counts as started only after an authorized probe has succ
       polls: new Set(),
       endOfTurn: Promise.resolve(),
       sliceFor: () => null,
+      isDeclared: () => true,
       leaderOf: (slot: number) => slot,
     },
     throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
@@ -179,6 +181,7 @@ function busySessionOf(onAcquire: (leader: number, signal: AbortSignal) => void)
     gateway: {
       ...base.gateway,
       polls: new Set<AbortController>(),
+      isDeclared: () => true,
       leaderOf: (slot: number) => Math.max(1, slot - 8),
     },
     topic: () => ({ id: noTopicId, slots: [...Array(12).keys()] }),

@@ -84,6 +84,7 @@ export class Receive {
   readonly #session: Session;
   readonly #group: string;
   readonly #topicName: string;
+  readonly #allowsExpiry: boolean;
   readonly #abort = new AbortController();
   /** A shutdown fires only `#abort`, because a canceled acquisition can leave its records locked. */
   readonly #stopped = new AbortController();
@@ -95,7 +96,8 @@ export class Receive {
   #room = 0;
   #gapCount = 0;
 
-  constructor(session: Session, group: string, topicName: string) {
+  constructor(session: Session, group: string, topicName: string, allowsExpiry = false) {
+    this.#allowsExpiry = allowsExpiry;
     this.#session = session;
     this.#group = group;
     this.#topicName = topicName;
@@ -123,7 +125,7 @@ export class Receive {
       // A round visits every partition, and one record or timer can wake many requests.
       await session.nextSlice();
       const topic = session.topic(this.#topicName);
-      const isUsed = used.has(this.#keyOf(topic));
+      const isUsed = this.#isUsed(topic);
       [this.#isServed, this.#failure] = [false, isUsed ? null : await this.#use(topic)];
       const leaders =
         this.#failure === null ? this.#leadersOf(topic) : new Map<NodeId, PartitionIndex[]>();
@@ -151,13 +153,22 @@ export class Receive {
   /** Gives the group the defaults of a declared queue. Returns a failure that may pass. */
   async #use(topic: Topic): Promise<Problem | null> {
     try {
-      await useQueue(this.#session, { topic: topic.name, group: this.#group });
+      await useQueue(this.#session, { topic: topic.name, group: this.#group }, this.#allowsExpiry);
     } catch (error) {
       if (error instanceof Problem && transientSlugs.has(error.slug)) return error;
       throw error;
     }
-    rememberForInterval(used, this.#keyOf(topic));
+    rememberForInterval(used, this.#useKeyOf(topic));
     return null;
+  }
+
+  /** A queue that has been deleted meanwhile would start with Kafka's defaults, and skip its jobs. */
+  #isUsed(topic: Topic): boolean {
+    return used.has(this.#useKeyOf(topic)) && this.#session.gateway.isDeclared(this.#group);
+  }
+
+  #useKeyOf(topic: Topic): number {
+    return keyIdOf(`${topic.id} ${this.#allowsExpiry} ${this.#group}`);
   }
 
   /**

@@ -180,6 +180,9 @@ const receiveBody = strictModel("ReceiveRequest", {
       description: "How long to wait for the first record (default 0).",
     }),
   ),
+  allowExpiry: option(
+    "Lets this request succeed although retention may delete unfinished jobs. That is the case if the queue has no hold, and the caller lacks AlterConfigs on the topic.",
+  ),
   accept: Type.Optional(
     Type.Array(Type.String({ pattern: receiptPattern }), {
       maxItems: httpReceiptsMax,
@@ -371,7 +374,7 @@ export function queueRoutes(gateway: Gateway) {
       "/v1/groups/:group/receive",
       async ({ session, request, params, query, body, disableTimeout }) => {
         disableTimeout();
-        const receive = new Receive(session, params.group, body.topic);
+        const receive = new Receive(session, params.group, body.topic, body.allowExpiry);
         if (request.signal.aborted) receive.stop();
         else request.signal.addEventListener("abort", () => receive.stop());
         try {

@@ -1,6 +1,7 @@
 // Routes for managing topics, their configs and their partitions.
 
 import { type Static, type TObject, type TProperties, type TSchema, Type } from "@sinclair/typebox";
+import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, nodeId } from "../../../base/ids.ts";
 import {
   gatewayElementBytes,
@@ -13,10 +14,12 @@ import type { Topic } from "../../../core/metadata/metadata.ts";
 import { isInternal } from "../../../contracts/log/internal_topics.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { latest, offsetRanges, offsetsAt } from "../../gateway/positions.ts";
-import { partitionOf, Problem } from "../../gateway/problems.ts";
+import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { isUserTopic, listTopics } from "../../gateway/topic_list.ts";
+import { removalHostOf } from "../../gateway/removals.ts";
 import { jsonParser } from "../json.ts";
+import { previewParameter, topicLoss } from "../removal_schemas.ts";
 import {
   strategyConfig,
   topicConfigWarning,
@@ -390,6 +393,23 @@ async function deleteRecords(session: Session, name: string, partition: number, 
   return { partition, startOffset: await admin.deleteRecords(session, id, before) };
 }
 
+async function previewTrim(session: Session, name: string, partition: number, before: number) {
+  const topic = session.topic(name);
+  if (!topic.allowsDeleteRecords) throw admin.untrimmable(session, name);
+  const partitions = [partitionOf(topic, partition)];
+  const ranges = await offsetRanges(session, topic, "read_uncommitted", partitions);
+  const { start = 0, end = 0 } = ranges[partition] ?? {};
+  if (before > end)
+    throw problemOf(ErrorCode.OFFSET_OUT_OF_RANGE, `${name}/${partition} ends at offset ${end}`);
+  const loss = await admin.previewTopicLoss(removalHostOf(session), name, { partitions, before });
+  return { partition, startOffset: Math.max(start, before), loss };
+}
+
+function previewDeletion(session: Session, name: string, force = false) {
+  admin.checkDeletion(session, session.topic(name).name, force);
+  return admin.previewTopicLoss(removalHostOf(session), name, null);
+}
+
 export function topicRoutes(gateway: Gateway) {
   const parse = jsonParser(gateway);
   return routeGroup(gateway, { tags: ["Topics"] })
@@ -490,6 +510,7 @@ export function topicRoutes(gateway: Gateway) {
     .delete(
       "/v1/topics/:topic",
       async ({ session, params, query, status }) => {
+        if (query.dryRun) return previewDeletion(session, params.topic, query.force);
         await admin.deleteTopic(session, session.topic(params.topic).name, query.force);
         return status(204, undefined);
       },
@@ -504,8 +525,13 @@ export function topicRoutes(gateway: Gateway) {
           force: Type.Optional(
             Type.Boolean({ description: "Needed to delete an internal topic, such as _schemas." }),
           ),
+          dryRun: previewParameter,
         }),
-        response: { 204: emptyResponse("The topic was deleted."), ...problems(404, 504) },
+        response: {
+          200: responseSchema(topicLoss, "What the deletion would remove, after a dry run."),
+          204: emptyResponse("The topic was deleted."),
+          ...problems(404, 504),
+        },
       },
     )
     .get(
@@ -615,7 +641,12 @@ export function topicRoutes(gateway: Gateway) {
     .delete(
       "/v1/topics/:topic/records",
       async ({ session, params, query }) =>
-        deleteRecords(session, params.topic, query.partition, query.before),
+        (query.dryRun ? previewTrim : deleteRecords)(
+          session,
+          params.topic,
+          query.partition,
+          query.before,
+        ),
       {
         detail: {
           operationId: "deleteRecords",
@@ -623,14 +654,19 @@ export function topicRoutes(gateway: Gateway) {
           description:
             "Moves the start of the partition to `before`. The deleted records cannot be restored, and the others keep their offsets.",
         },
-        query: strictObject({ partition: partitionSchema, before: offsetSchema }),
+        query: strictObject({
+          partition: partitionSchema,
+          before: offsetSchema,
+          dryRun: previewParameter,
+        }),
         response: {
           200: responseSchema(
             model("DeleteRecordsResponse", {
               partition: partitionSchema,
               startOffset: offsetSchema,
+              loss: Type.Optional(topicLoss),
             }),
-            "The new log start offset.",
+            "The new log start offset. After a dry run, `loss` says what the trim would remove.",
           ),
           ...problems(404, 416, 504),
         },

@@ -2,7 +2,8 @@
 // The group's coordinator serves it, and core/queue/declaration/plan.ts has the rules.
 //
 // Errors: coordinator errors, INVALID_GROUP_ID, INVALID_REQUEST (a group of another type),
-// UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, THROTTLING_QUOTA_EXCEEDED, POLICY_VIOLATION (too many configs).
+// UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, THROTTLING_QUOTA_EXCEEDED, POLICY_VIOLATION (too many configs),
+// TOPIC_AUTHORIZATION_FAILED (the worker needs a hold, and may not set it).
 
 import type {
   UseQueueRequest as Request,

@@ -87,12 +87,13 @@ function groupsIn(broker: Broker, call: ListCall, shard: Shard) {
     if (!access.isVisible(call, "Group", id)) return [];
     const held = shares.declarations.heldBy(id);
     const read = Array.from(partitions.keys(), (each) => image.topicById(each));
-    const topics = [...new Set([...held.map((each) => image.topicByName(each)), ...read])]
-      .filter((topic) => topic !== undefined)
-      .filter((topic) => access.isVisible(call, "Topic", topic.name));
+    const all = [...new Set([...held.map((each) => image.topicByName(each)), ...read])].filter(
+      (topic) => topic !== undefined,
+    );
+    const topics = all.filter((topic) => access.isVisible(call, "Topic", topic.name));
     if (name !== null && name !== id && !topics.some((topic) => topic.name === name)) return [];
     const stored = storedPartitions(broker, shard, id, held) ?? [];
-    return { id, memberCount: members.size, topics, stored };
+    return { id, memberCount: members.size, topics, topicCount: all.length, stored };
   });
 }
 
@@ -140,7 +141,7 @@ function* findDeadLetterLogs(broker: Broker, call: ListCall): Steps<Response["de
 function describe(
   broker: Broker,
   call: ListCall,
-  { id, memberCount, topics }: Found,
+  { id, memberCount, topics, topicCount }: Found,
   progress: readonly PartitionProgress[],
   users: ReadonlyMap<string, readonly string[]>,
 ): Response["groups"][number] {
@@ -155,6 +156,7 @@ function describe(
       name: topic.name,
       partitionCount: topic.slots.length,
       hold,
+      holdCount: topic.holds.size,
       isCompacted: topic.compacts,
       retentionMs: topic.deletes ? Math.max(-1, ms) : -1,
       retentionBytes: topic.deletes ? Math.max(-1, bytes) : -1,
@@ -176,6 +178,7 @@ function describe(
       ? (image.topicByName(deadLetterTopic)?.slots.length ?? 0)
       : -1,
     topics: topics.map(describeTopic),
+    topicCount,
     ...visibleProgress(broker, call, id, progress),
   };
 }

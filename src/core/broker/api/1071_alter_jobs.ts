@@ -1,4 +1,4 @@
-// AlterJobs (1071), v0, a Pyralog extension: retries, rejects or cancels jobs of a queue's partition. The
+// AlterJobs (1071), v0, a Pyralog extension: retries, rejects, cancels or clears jobs of a queue's partition. The
 // partition's leader serves it. Success means that the changes are stored.
 //
 // Errors: those of DescribeJobs. After any of them, some jobs may have changed.
@@ -37,7 +37,10 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   if (!Object.values<number>(JobAction).includes(action))
     return invalid(`action ${action} is unknown`);
   const count = ids.length + offsets.length;
-  if (key === null ? count + delayedIds.length === 0 : count > 0)
+  const clearsTo = action === JobAction.clear ? Math.max(0, request.fromOffset) : undefined;
+  if (clearsTo !== undefined) {
+    if (key !== null || count + delayedIds.length > 0) return invalid("a clear selects no jobs");
+  } else if (key === null ? count + delayedIds.length === 0 : count > 0)
     return invalid("select jobs either by IDs and offsets, or by a key");
   if (delayedIds.length > jobsPerRequestMax)
     return invalid(`a request may name up to ${jobsPerRequestMax} delayed jobs`);
@@ -50,7 +53,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   }
   broker.shares.jobs.serve(
     call,
-    { ...request, needsTracking: ids.length > 0 || action === JobAction.cancel },
+    { ...request, clearsTo, needsTracking: ids.length > 0 || action === JobAction.cancel },
     (queue) => alter(queue, request),
     (result) => reply(result ?? { counts: Array.from({ length: count || 1 }, () => 0) }),
   );

@@ -2,6 +2,7 @@
 
 import type { Slot } from "../../../base/ids.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
+import { shellWord } from "../../../text/group_commands.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
 import { describeStall, type Shares } from "../../queue/queue.ts";
@@ -84,23 +85,17 @@ export function* queueProblems({
       code: "queues-rejecting",
       message:
         "the disk is nearly full, so the declared queues that this node leads accept no jobs",
-      remedy: "delete topics or records, delete the groups of unused queues, or add disk space",
+      remedy: "delete topics or records, delete unused queues, or add disk space",
     };
-  for (const { group, slot } of oneForEachGroup(holds.abandoned()))
+  for (const { group, slot } of oneForEachGroup(holds.abandoned())) {
+    const queue = `${image.slotTopic(slot)?.name ?? "TOPIC"} -g ${shellWord(group, "GROUP")}`;
     yield {
       code: "queue-abandoned",
       message: `queue ${group} has had no worker for a retention period, and its unfinished jobs keep ${nameOf(image, slot)} from expiring`,
-      remedy: 'start a worker, or give up the jobs with "pyralog group delete"',
+      remedy: `start a worker, or let retention delete the jobs with "pyralog queue end-hold ${queue}"`,
     };
-  const losses = Object.groupBy(holds.losses(), ({ cause }) => cause);
-  for (const { group, slot } of oneForEachGroup(losses.lapse ?? []))
-    yield {
-      code: "jobs-deleted",
-      message: `queue ${group} was never declared and was used for less than a day, so its hold has lapsed, and retention has deleted its unfinished jobs in ${nameOf(image, slot)} within the last hour`,
-      remedy:
-        'to keep the remaining jobs, run "pyralog queue declare"; "pyralog queue describe" counts the deleted ones',
-    };
-  for (const { group, slot } of oneForEachGroup(losses.retention ?? []))
+  }
+  for (const { group, slot } of oneForEachGroup(holds.losses()))
     yield {
       code: "jobs-deleted",
       message: `the topic's own retention has deleted unfinished jobs of queue ${group} in ${nameOf(image, slot)} within the last hour`,

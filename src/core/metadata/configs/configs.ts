@@ -638,7 +638,11 @@ export class Configs {
   }
 
   shareRules(groupId: string): ShareRules {
-    const overrides = this.of(ConfigResource.group, groupId);
+    return this.shareRulesOf(this.of(ConfigResource.group, groupId));
+  }
+
+  /** The rules of a group with these configs, which must not change afterward. */
+  shareRulesOf(overrides: ReadonlyMap<string, string>): ShareRules {
     const parsed = this.#parsedGroup(overrides);
     parsed.shareRules ??= parseShareRules(
       (name) => (overrides.get(name) ?? groupConfigByName.get(name)?.default ?? "").trim(),

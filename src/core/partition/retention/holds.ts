@@ -9,7 +9,7 @@ import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { RetentionLimits } from "../../../contracts/host/commands.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
-import { digestOf, holdOperations, type Topic } from "../../metadata/metadata.ts";
+import { digestOf, type Topic } from "../../metadata/metadata.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { Reads } from "../reads/reads.ts";
@@ -21,15 +21,12 @@ export interface Holder {
   readonly startOffset: number;
   /** The queue has had no worker for a retention period. */
   readonly isAbandoned: boolean;
-  /** The queue was used for less than a day. */
-  readonly isTrial: boolean;
 }
 
-/** Unfinished jobs that were deleted, by a limit of the topic itself or because their hold has lapsed. */
+/** Unfinished jobs that a limit of the topic itself has deleted. */
 interface Loss {
   readonly group: string;
   readonly topic: Topic;
-  readonly cause: "retention" | "lapse";
   /** The first such offset. */
   readonly from: number;
 }
@@ -121,13 +118,13 @@ export class RetentionHolds implements PartitionFeature {
   }
 
   /** The queues whose unfinished jobs were deleted recently. */
-  *losses(): Iterable<Pick<Loss, "group" | "cause"> & { readonly slot: Slot }> {
+  *losses(): Iterable<{ group: string; slot: Slot }> {
     const { image, now } = this.#env;
-    for (const [slot, { group, topic, cause, from, at }] of this.#losses) {
-      const isDeleted = cause === "retention" && !topic.holds.has(group);
+    for (const [slot, { group, topic, from, at }] of this.#losses) {
+      const isDeleted = !topic.holds.has(group);
       if (now >= at + lossReportMs || image.slotTopic(slot) !== topic || isDeleted)
         this.#losses.delete(slot);
-      else if (image.logStartOf(slot) > from) yield { group, slot, cause };
+      else if (image.logStartOf(slot) > from) yield { group, slot };
     }
   }
 
@@ -153,19 +150,17 @@ export class RetentionHolds implements PartitionFeature {
     const { holds } = topic;
     const abandoned: string[] = [];
     let floor = Infinity;
-    for (const [group, kind] of holds) {
+    for (const group of holds.keys()) {
       const holder = this.findHolder === null ? null : yield* this.findHolder(group, slot);
       floor = Math.min(floor, holder?.startOffset ?? 0);
       if (holder === null) continue;
       const { expired, forced } = held;
-      const lossOf = (cause: Loss["cause"], logStart: number): Loss => {
-        return { group, topic, cause, from: Math.max(logStart, holder.startOffset) };
-      };
-      if (forced !== null && holder.startOffset < forced.to)
-        this.#recordLoss(slot, lossOf("retention", forced.from), forced.to);
-      if (!holder.isAbandoned || expired === null || holder.startOffset >= expired.to) continue;
-      if (kind === "declared" || !holder.isTrial) abandoned.push(group);
-      else this.#lapse(slot, lossOf("lapse", this.#env.image.logStartOf(slot)), expired.to);
+      if (forced !== null && holder.startOffset < forced.to) {
+        const from = Math.max(forced.from, holder.startOffset);
+        this.#recordLoss(slot, { group, topic, from }, forced.to);
+      }
+      if (holder.isAbandoned && expired !== null && holder.startOffset < expired.to)
+        abandoned.push(group);
     }
     [held.abandoned, held.forced] = [abandoned, null];
     if (held.expired === null) return;
@@ -185,18 +180,8 @@ export class RetentionHolds implements PartitionFeature {
   }
 
   #recordLoss(slot: Slot, loss: Loss, toOffset: number): void {
-    const fields = { group: loss.group, cause: loss.cause, fromOffset: loss.from, toOffset };
+    const fields = { group: loss.group, fromOffset: loss.from, toOffset };
     logPartition(this.#env, slot, "warn", "unfinished-jobs-deleted", fields);
     this.#losses.set(slot, { ...loss, at: this.#env.now });
-  }
-
-  /** The next check deletes the records. An explicit declaration in the meantime keeps its own hold. */
-  #lapse(slot: Slot, loss: Loss, toOffset: number): void {
-    this.#recordLoss(slot, loss, toOffset);
-    const group = loss.group;
-    const name = loss.topic.name;
-    const operations = holdOperations("subtract", group, ["first-use"]);
-    const changes = [{ resource: "topic", name, replace: false, operations } as const];
-    this.#env.propose({ kind: "alter-configs", changes, validateOnly: false }, () => {});
   }
 }

@@ -10,9 +10,10 @@ import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
-import { holdOperations } from "../../metadata/metadata.ts";
+import { ConfigResource, holdOperations } from "../../metadata/metadata.ts";
 import { Executor } from "./executor.ts";
 import {
+  checkHold,
   type Failure,
   type Known,
   type Plan,
@@ -39,16 +40,17 @@ export class Declarations {
   }
 
   declare(call: Call<DeclareQueueRequest>, done: Done): void {
-    const executor = new Executor(this.#host, call, true);
-    // An invalid request must not leave a group behind.
-    const changes = validateDeclaration(executor, call.request);
+    const executor = new Executor(this.#host, call, true, (group) => this.heldBy(group));
+    // An invalid request must not leave a group behind. Only the coordinator knows the topics of an existing one.
+    const mayExist = this.#host.image.configs.of(ConfigResource.group, executor.group).size > 0;
+    const changes = validateDeclaration(executor, call.request, mayExist);
     if ("code" in changes) return done(changes);
     this.#start(executor, (known) => planDeclaration(executor, call.request, known), done);
   }
 
   use(call: Call<UseQueueRequest>, done: Done): void {
     const { image } = this.#host;
-    const { topic, groupId } = call.request;
+    const { topic, groupId, needsHold } = call.request;
     const found = image.topicByName(topic);
     if (found === undefined)
       return done({
@@ -57,8 +59,10 @@ export class Declarations {
       });
     const unordered = checkOrderedTopic(image, groupId, found);
     if (unordered !== null) return done(unordered);
-    const executor = new Executor(this.#host, call, false);
-    this.#start(executor, (known) => planFirstUse(executor, known), done);
+    const executor = new Executor(this.#host, call, false, (group) => this.heldBy(group));
+    const denial = checkHold(executor, { allowsExpiry: !needsHold });
+    if (denial !== null) return done(denial);
+    this.#start(executor, (known) => planFirstUse(executor, known, needsHold), done);
   }
 
   /** The topics in which the group has a hold. */

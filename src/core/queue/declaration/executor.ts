@@ -41,12 +41,19 @@ import type { ShareHost } from "../share_host.ts";
 export class Executor implements DeclaredQueue {
   readonly group: string;
   readonly topic: string;
+  readonly heldTopics: () => readonly string[];
   readonly #host: ShareHost;
   readonly #call: Call;
   readonly #isExplicit: boolean;
   readonly #isLoggedIn: () => boolean;
 
-  constructor(host: ShareHost, call: Call<UseQueueRequest>, isExplicit: boolean) {
+  constructor(
+    host: ShareHost,
+    call: Call<Pick<UseQueueRequest, "groupId" | "topic">>,
+    isExplicit: boolean,
+    heldBy: (group: string) => readonly string[],
+  ) {
+    this.heldTopics = () => heldBy(this.group);
     this.group = call.request.groupId;
     this.topic = call.request.topic;
     this.#host = host;
@@ -75,7 +82,7 @@ export class Executor implements DeclaredQueue {
           const hasTopic = topic !== undefined && shares.hasTopic(group, topic.id);
           // A hold can be older than its group, which a recovery may have lost.
           groups.recordUse(shares, operation, group, topic?.holds.has(group));
-          return { hasTopic, wasHeld: opened.usedAt > 0, topicIds: [...opened.partitions.keys()] };
+          return { hasTopic, topicIds: [...opened.partitions.keys()] };
         },
         (code, result) => done(result ?? code),
         this.#call,

@@ -4,7 +4,8 @@
 // A first use needs only Read. It sets the group's defaults for any worker, but creates or changes a
 // topic only if the worker may do that itself.
 //
-// An explicit declaration fails unless the queue keeps its jobs, or the caller accepts their loss (ADR 265).
+// Both fail unless the queue keeps its jobs, or the caller accepts their loss (ADR 265). A declaration never
+// changes the settings of a group that has another topic (ADR 442).
 
 import type { DeclareQueueRequest } from "../../../../proto/kafka/1031_declare_queue.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -32,7 +33,6 @@ export type Layout = Pick<DeclareQueueRequest, "partitions" | "replicationFactor
 /** What the coordinator knew before the declaration. */
 export interface Known {
   readonly hasTopic: boolean;
-  readonly wasHeld: boolean;
   /** The topics that the group has read. */
   readonly topicIds: readonly TopicId[];
 }
@@ -42,6 +42,8 @@ export interface DeclaredQueue {
   readonly group: string;
   readonly topic: string;
   readonly image: ClusterImage;
+  /** The topics in which the group has a hold. */
+  heldTopics(): readonly string[];
   isAllowed(action: Action): boolean;
   /** Like `isAllowed`, but reports a denial. */
   require(action: Action): Failure;
@@ -75,14 +77,16 @@ const defaultLayout: Layout = { partitions: -1, replicationFactor: -1 };
 export function planDeclaration(
   queue: DeclaredQueue,
   request: DeclareQueueRequest,
-  { topicIds }: Known,
+  { hasTopic, topicIds }: Known,
 ): Plan | CommandResult {
   const { image, group } = queue;
   const changes =
-    queue.require(["AlterConfigs", "Group", group]) ?? validateDeclaration(queue, request);
+    queue.require(["AlterConfigs", "Group", group]) ??
+    validateDeclaration(queue, request, hasTopic);
   if ("code" in changes) return changes;
   const after = new Map([...groupConfigsOf(queue), ...changes]);
-  const rejection = checkGroupTopics(queue, topicIds, changes, after);
+  const rejection =
+    checkGroupTopics(queue, topicIds, changes, after) ?? checkOtherQueues(queue, topicIds, changes);
   if (rejection !== null) return rejection;
   const { replicationFactor, allowsExpiry } = request;
   const steps: Step[] = [];
@@ -112,7 +116,8 @@ export function planDeclaration(
 
 export function planFirstUse(
   queue: DeclaredQueue,
-  { hasTopic, wasHeld, topicIds }: Known,
+  { hasTopic, topicIds }: Known,
+  needsHold: boolean,
 ): Plan | CommandResult {
   const { image, group } = queue;
   const problem = hasTopic ? null : validateFirstUse(queue);
@@ -138,8 +143,11 @@ export function planFirstUse(
       layout: defaultLayout,
     });
   }
-  if (!hasTopic || wasHeld) optionalSteps.push({ kind: "hold" });
-  return { steps: [{ kind: "configure-group", configs }], optionalSteps };
+  const steps: Step[] = [{ kind: "configure-group", configs }];
+  if (needsHold && canExpire(queue))
+    steps.push({ kind: "check-hold", allowsExpiry: false }, { kind: "hold" });
+  else optionalSteps.push({ kind: "hold" });
+  return { steps, optionalSteps };
 }
 
 /** A group's order and tracking apply to all topics that it has read. */
@@ -159,10 +167,38 @@ function checkGroupTopics(
   return topics.map((topic) => checkTrackedTopic(group, topic)).find(Boolean) ?? null;
 }
 
-/** Returns the changes of the group's configs, or why the request cannot succeed. */
+/** The settings of a queue are configs of its group. Filling in a default, or repeating a value, is no change. */
+function checkOtherQueues(
+  queue: DeclaredQueue,
+  topicIds: readonly TopicId[],
+  changes: Values,
+): Failure {
+  const { image, group } = queue;
+  const own = groupConfigsOf(queue);
+  const defaults = groupDefaults(own, defaultDeadLetterTopic(image, group, queue.topic), true);
+  const before = new Map([...own, ...defaults]);
+  const rules = image.configs.shareRulesOf(before);
+  const changed = [...changes].find(([name, value]) => {
+    const after = image.configs.shareRulesOf(new Map(before).set(name, value));
+    return JSON.stringify(after) !== JSON.stringify(rules);
+  });
+  if (changed === undefined) return null;
+  const read = topicIds.flatMap((id) => image.topicById(id)?.name ?? []);
+  const other = [...queue.heldTopics(), ...read].find((name) => name !== queue.topic);
+  if (other === undefined) return null;
+  const which = queue.isAllowed(["Describe", "Topic", other]) ? `topic ${other}` : "another topic";
+  const message = `group "${truncateGroupId(group)}" also has a queue on ${which}, whose ${changed[0]} this would change; give the queue another group, or change all queues of the group with "pyralog group config"`;
+  return { code: ErrorCode.INVALID_CONFIG, message };
+}
+
+/**
+ * Returns the changes of the group's configs, or why the request cannot succeed. `hasTopic` says whether the
+ * group has read the topic.
+ */
 export function validateDeclaration(
   queue: DeclaredQueue,
   request: DeclareQueueRequest,
+  hasTopic: boolean,
 ): Values | CommandResult {
   const { image } = queue;
   const invalid = (message: string) => ({ code: ErrorCode.INVALID_CONFIG, message });
@@ -196,7 +232,6 @@ export function validateDeclaration(
   // Nor does one that has always repeated jobs, which needs no feature level.
   const repeats = QueueConfig.repeatsAfterCrash;
   if (changes.get(repeats) === "true" && !own.has(repeats)) changes.delete(repeats);
-  const allowed = given.get(QueueConfig.allowsCompaction) ?? own.get(QueueConfig.allowsCompaction);
   const partitioner = valuesOf(request.topicConfigs).get(keyPartitionerConfig)?.trim();
   if (isOrdered(queue, request) && (partitioner ?? "murmur2") !== "murmur2")
     return invalid(`a queue that is ordered by key needs ${keyPartitionerConfig}=murmur2`);
@@ -207,9 +242,18 @@ export function validateDeclaration(
     image.configs.validateTopicConfigs(topicConfigs) ??
     validateUnerasable(queue, topicConfigs) ??
     (isTracked(new Map([...own, ...changes])) ? validateTracking(queue, request) : null) ??
-    (allowed?.trim().toLowerCase() === "true" ? null : validateCleanup(queue, topicConfigs)) ??
+    (acceptsCompaction(queue, given, hasTopic) ? null : validateCleanup(queue, topicConfigs)) ??
     (name === "" ? null : validateDeadLetterChoice(queue, name));
   return problem === null ? changes : invalid(problem);
+}
+
+/** Rejecting a queue that runs on a compacted topic already would save no job, and stop its service. */
+function acceptsCompaction(queue: DeclaredQueue, given: Values, hasTopic: boolean): boolean {
+  const consent = given.get(QueueConfig.allowsCompaction);
+  if (consent !== undefined) return consent.trim().toLowerCase() === "true";
+  const topic = queue.image.topicByName(queue.topic);
+  if (topic?.compacts === true && (hasTopic || topic.holds.has(queue.group))) return true;
+  return queue.image.configs.shareRules(queue.group).allowsCompaction;
 }
 
 function isOrdered(queue: DeclaredQueue, { groupConfigs }: DeclareQueueRequest): boolean {
@@ -242,16 +286,21 @@ function checkGroup(queue: DeclaredQueue, { isGroupImplied }: DeclareQueueReques
   return { code: ErrorCode.INVALID_REQUEST, message };
 }
 
+/** Whether the topic exists with a retention limit, and without the queue's hold. */
+function canExpire({ image, topic: name, group }: DeclaredQueue): boolean {
+  const topic = image.topicByName(name);
+  if (topic === undefined || topic.holds.has(group)) return false;
+  const { deletes, retentionMs, retentionBytes } = topic.configs;
+  return deletes && (retentionMs >= 0 || retentionBytes >= 0);
+}
+
 /** Fails if retention would delete the jobs of an existing topic, and the caller cannot prevent that. */
 export function checkHold(
   queue: DeclaredQueue,
   { allowsExpiry }: Pick<DeclareQueueRequest, "allowsExpiry">,
 ): Failure {
-  const topic = queue.image.topicByName(queue.topic);
-  if (topic === undefined || allowsExpiry || topic.holds.has(queue.group)) return null;
-  const { deletes, retentionMs, retentionBytes } = topic.configs;
-  if (!deletes || (retentionMs < 0 && retentionBytes < 0)) return null;
-  const denial = queue.require(["AlterConfigs", "Topic", topic.name]);
+  if (allowsExpiry || !canExpire(queue)) return null;
+  const denial = queue.require(["AlterConfigs", "Topic", queue.topic]);
   if (denial === null) return null;
   const message = `${denial.message}, so retention would delete unfinished jobs; declare the queue once as a user who is, or accept that with allowExpiry (--allow-expiry)`;
   return { code: denial.code, message };

@@ -2,7 +2,7 @@
 // default applies only to a config that is not set, so each can be turned off explicitly. The exception is
 // the size limit of a dead-letter topic, which grows with that of the queue's topic.
 
-import { QueueConfig } from "../../../contracts/log/share.ts";
+import { deadLetterNameOf, QueueConfig } from "../../../contracts/log/share.ts";
 import { deadLetterRoomBytes, topicNameMax } from "../../../limits/limits.ts";
 import { type ClusterImage, ConfigResource } from "../../metadata/metadata.ts";
 
@@ -14,7 +14,7 @@ export function defaultDeadLetterTopic(
   topic: string,
 ): string {
   const prefix = configs.brokerValue("errors.deadletterqueue.topic.name.prefix") || "dlq.";
-  const name = prefix + group.replace(/[^a-zA-Z0-9._-]/g, "-");
+  const name = deadLetterNameOf(group, prefix);
   return (name === topic ? prefix + name : name).slice(0, topicNameMax);
 }
 

@@ -8,6 +8,7 @@ import { noTopicId } from "../../../base/ids.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { JobAction, JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { release11Level } from "../../../contracts/operations/features.ts";
+import { clearJobs } from "./job_clearing.ts";
 import { cancelDelayed } from "./delayed_jobs.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";
 import { searchJobs } from "./job_search.ts";
@@ -20,6 +21,10 @@ export function* alterJobs(
   opened: OpenedQueue,
   request: AlterJobsRequest,
 ): Steps<Altered | JobsError> {
+  if (request.action === JobAction.clear) {
+    const cleared = clearJobs(opened, request.fromOffset);
+    return isJobsError(cleared) ? cleared : { ...cleared, nextDelayedOffset: -1 };
+  }
   const { ids, key, token, delayedFrom, delayedIds } = request;
   const { tracked, loaded } = opened;
   // With a delay topic in the order, its leader has had these outcomes stored, and a newer one may follow them.

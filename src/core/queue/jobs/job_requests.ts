@@ -35,6 +35,8 @@ export interface JobsTarget {
   readonly offsets: readonly number[];
   /** The request changes or selects jobs in a way that only a tracked queue has. */
   readonly needsTracking: boolean;
+  /** Set if the request clears the queue: up to this offset, or with 0 up to the end of the log. */
+  readonly clearsTo?: number | undefined;
 }
 
 /** A request fails as soon as the partition has another selector than `state`. */
@@ -140,8 +142,10 @@ export class JobRequests {
     const supplies = this.#supplies;
     const { host } = supplies;
     const { groupId } = target;
-    // Only a queue of this topic gets a state before its first worker.
-    const creates = host.image.slotTopic(slot)?.holds.has(groupId) === true;
+    // Only a queue of this topic gets a state before its first worker. A clear must leave one behind.
+    const { clearsTo } = target;
+    const creates =
+      clearsTo !== undefined || host.image.slotTopic(slot)?.holds.has(groupId) === true;
     const loaded = yield* waitFor<LoadedPartition | number>((done) =>
       this.#loaded.whenLoaded(groupId, slot, owner, done, creates),
     );
@@ -152,7 +156,10 @@ export class JobRequests {
     if (typeof loaded === "number") return notLeader;
     const end = host.partitions.highWatermarkOf(slot);
     loaded.usedAt = host.now;
-    const problem = yield* this.#awaitScan(loaded, target, end);
+    const clearedEnd = Math.min(clearsTo || end, end);
+    const problem =
+      (clearsTo === undefined ? null : yield* this.#awaitStable(loaded, clearedEnd)) ??
+      (yield* this.#awaitScan(loaded, target, clearedEnd));
     if (problem !== null) return problem;
     yield (resume) => host.work.run(owner, this, requestCost, resume);
     const { state } = loaded;
@@ -175,6 +182,20 @@ export class JobRequests {
     return code === ErrorCode.NONE ? result : notLeader;
   }
 
+  /** The jobs of an open transaction enter the queue when it commits, so a clear must not pass them. */
+  *#awaitStable(loaded: LoadedPartition, end: number): Steps<JobsError | null> {
+    const { host } = this.#supplies;
+    const deadline = host.now + timeoutMs;
+    for (; ; yield* this.#awaited.getOrInsertComputed(loaded, () => new Signal()).wait()) {
+      if (loaded.state === null) return notLeader;
+      if (!loaded.rules.isReadCommitted) return null;
+      if (host.partitions.transactions.lastStableOf(loaded.slot) >= end) return null;
+      if (host.now < deadline) continue;
+      const errorMessage = `queue ${truncateGroupId(loaded.group)} cannot be cleared now, because an open transaction holds back its jobs; "pyralog txn list" shows it`;
+      return { errorCode: ErrorCode.REQUEST_TIMED_OUT, errorMessage };
+    }
+  }
+
   /** Waits until the scan has seen every job that the request is about (rule 4). */
   *#awaitScan(loaded: LoadedPartition, target: JobsTarget, end: number): Steps<JobsError | null> {
     const { host } = this.#supplies;
@@ -191,7 +212,8 @@ export class JobRequests {
       let cause = "it is not tracked until the jobs that are running have ended";
       const { tracked } = state;
       if (tracked !== null) {
-        const position = ids.length > 0 ? tracked.readOffset : tracked.scanOffset;
+        const needsIds = ids.length > 0 || target.clearsTo !== undefined;
+        const position = needsIds ? tracked.readOffset : tracked.scanOffset;
         if (position >= needed) return null;
         const isBlocked =
           rules.isReadCommitted && position >= host.partitions.transactions.lastStableOf(slot);

@@ -194,6 +194,20 @@ describe.each(Object.entries(kinds))("selector %s:", (kind, open) => {
     expect([take(), settle(4, 7, accept), state().canSwitch]).toEqual(["4-7", NONE, true]);
   });
 
+  test("a clear removes the waiting and retrying jobs, and leaves the running and dead ones", () => {
+    const { take, settle, wait, handOver, state, rules } = start({ backoffMs: 50 });
+    expect([take(4), settle(0, 0, release), settle(2, 2, reject)]).toEqual(["0-3", NONE, NONE]);
+    expect(state().clear(jobCount, rules, 0, 100)).toEqual({ count: 5, isDone: true });
+    state().tracked?.checkPlaces();
+    handOver();
+    expect([wait(60), take(), state().archivingCount]).toEqual([0, "", 1]);
+    expect([settle(1, 1, accept), settle(3, 3, release)]).toEqual([NONE, NONE]);
+    state().archive(2, rules, 60);
+    expect([wait(60), take(), settle(3, 3, accept)]).toEqual([0, "3-3#2", NONE]);
+    expect(state().toStored()).toMatchObject({ startOffset: jobCount, deletedCount: 0 });
+    expect([take(), state().canSwitch]).toEqual(["", true]);
+  });
+
   test("with one attempt, a release makes a dead letter, but a crash does not", () => {
     const { take, settle, wait, state } = start({ deliveryLimit: 3, isSingleAttempt: true });
     expect([take(2), settle(0, 0, release), wait(100), take(1)]).toEqual(["0-1", NONE, 1, "1-1#2"]);

@@ -125,6 +125,12 @@ export interface JobLock {
   readonly count: number;
 }
 
+export interface Cleared {
+  /** Where the selector has not read the log, it counts offsets. */
+  readonly count: number;
+  readonly isDone: boolean;
+}
+
 export interface ArchivingRecord {
   readonly offset: number;
   readonly count: number;
@@ -179,6 +185,11 @@ export abstract class Selector {
   abstract isFull(rules: DeliveryRules): boolean;
   /** Finishes and counts the waiting records that the log has deleted. */
   abstract trim(logStart: number, rules: DeliveryRules, now: number): void;
+  /**
+   * Finishes the jobs below `end` that wait for a worker or a retry, and may finish later ones. Call `trim` first.
+   * Unless it is done, call it again once the scan has gone on. `countMax` bounds the work on single waiting jobs.
+   */
+  abstract clear(end: number, rules: DeliveryRules, now: number, countMax: number): Cleared;
   /**
    * Applies all acknowledgments or none. They must be ascending, with valid types. Returns NONE,
    * INVALID_RECORD_STATE if the member does not hold a record, or INVALID_REQUEST for an offset after all

@@ -11,9 +11,6 @@ import { resendMs, type ShareHost, timeoutMs } from "../share_host.ts";
 
 type Response = ShareMessage<"share-holder">;
 
-/** A group whose workers came and went within this time was only tried out. */
-const trialMs = 86_400_000;
-
 /** The leader's side. Returns null if the coordinator is unavailable. */
 export function* findHolder(host: ShareHost, group: string, slot: Slot): Steps<Holder | null> {
   const { groups, image, partitions } = host;
@@ -39,10 +36,10 @@ export function* findHolder(host: ShareHost, group: string, slot: Slot): Steps<H
     request.send();
   });
   if (response === null || image.slotTopic(slot) === undefined) return null;
-  const { startOffset, logEpoch, isAbandoned, isTrial } = response;
+  const { startOffset, logEpoch, isAbandoned } = response;
   // If the log has lost records since the state was saved, new jobs have their offsets.
   const { end } = image.epochEnd(slot, logEpoch, partitions.highWatermarkOf(slot));
-  return { startOffset: end < 0 ? startOffset : Math.min(startOffset, end), isAbandoned, isTrial };
+  return { startOffset: end < 0 ? startOffset : Math.min(startOffset, end), isAbandoned };
 }
 
 /** The coordinator's side. A queue that has not read the partition holds all of it. */
@@ -65,13 +62,10 @@ export function onFindHolder(
         startOffset: Math.max(0, startOffset),
         logEpoch,
         isAbandoned: groups.isAbandoned(group),
-        // A recovery can lose a group that was in use for years, and a mirror may copy only its offsets.
-        isTrial:
-          group !== undefined && group.usedAt > 0 && group.usedAt < group.createdAt + trialMs,
       };
     },
     (code, holder) => {
-      const fields = holder ?? { startOffset: 0, logEpoch: -1, isAbandoned: false, isTrial: false };
+      const fields = holder ?? { startOffset: 0, logEpoch: -1, isAbandoned: false };
       partitions.peers.send(
         from,
         shareEnvelope(slot, { kind: "share-holder", request, code, ...fields }),

@@ -1,5 +1,6 @@
-// The records that a group had finished out of order when it became ordered. Its scans pass over them
-// until the start offset has. They are stored as runs, like those of an unordered group.
+// The records that a group had finished out of order when it became ordered, or that a clear has removed
+// after a running job. Its scans pass over them until the start offset has. They are stored as runs, like
+// those of an unordered group.
 
 import { countLeading, elementAt } from "../../../../base/arrays.ts";
 import { type DeliveryState, RecordState } from "../../../../contracts/log/share.ts";
@@ -45,6 +46,14 @@ export class FinishedRanges {
       (sum, each) => sum + Math.max(0, Math.min(to, each.to) - Math.max(from, each.from)),
       0,
     );
+  }
+
+  /** Adds the offsets between the ascending `heads`, and from the last one up to `end`. */
+  cover(heads: readonly number[], end: number): void {
+    const later = this.#ranges.filter(({ to }) => to > end);
+    this.#ranges = [];
+    for (const [i, head] of heads.entries()) this.#add(head + 1, heads[i + 1] ?? end);
+    for (const { from, to } of later) this.#add(Math.max(from, end), to);
   }
 
   /** Also forgets the ranges below the start offset. */

@@ -1,6 +1,7 @@
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import { ErrorCode } from "../../../../base/error_code.ts";
+import { JobState } from "../../../../contracts/log/jobs.ts";
 import {
   AcknowledgeType,
   putBackType,
@@ -91,7 +92,7 @@ class Model {
 
 const kinds = [
   ...(["append", "append", "append", "fetch", "fetch", "fetch", "accept", "accept"] as const),
-  ...(["fail", "advance", "reload", "evict", "unlock", "trim", "compact"] as const),
+  ...(["fail", "advance", "reload", "evict", "unlock", "trim", "compact", "clear"] as const),
 ];
 const steps = fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(1000)), {
   minLength: 50,
@@ -107,6 +108,7 @@ test("key selector: each key's records finish in order, whatever is cached, stor
     const keys = [] as number[];
     const accepted = new Set<number>();
     const delivered = new Set<number>();
+    const cleared = new Set<number>();
     const keyAt = (offset: number) => ((keys[offset] ?? 0) < 0 ? -1 - offset : (keys[offset] ?? 0));
     const fetch = (n: number): LockedRecord[] => {
       const locks = model.fetch(1 + (n % 3), 1 + (n % 7), [0, 800, Infinity][n % 5] ?? 3000);
@@ -114,7 +116,7 @@ test("key selector: each key's records finish in order, whatever is cached, stor
         const key = keyAt(record.offset);
         expect(held.get(key)?.lock.until ?? 0).toBeLessThanOrEqual(model.now);
         expect(record.offset).toBeGreaterThanOrEqual(Math.max(last.get(key) ?? 0, model.start));
-        expect(accepted.has(record.offset)).toBe(false);
+        expect(accepted.has(record.offset) || cleared.has(record.offset)).toBe(false);
         last.set(key, record.offset);
         delivered.add(record.offset);
       }
@@ -129,6 +131,17 @@ test("key selector: each key's records finish in order, whatever is cached, stor
       expect(model.state.send(locks, rules, model.now)).toBe(true);
       for (const lock of locks) held.set(keyAt(lock.record.offset), lock);
     };
+    const clear = (): void => {
+      const { state } = model;
+      state.trim(model.start, rules, model.now);
+      const queued = [...model.log].filter(([offset, key]) => {
+        const job = state.describe(offset, key, rules);
+        return job !== undefined && job.state !== JobState.running;
+      });
+      const { count } = state.clear(model.end, rules, model.now);
+      if (!isLossy) expect(count).toBe(queued.length);
+      for (const [offset] of queued) cleared.add(offset);
+    };
     for (const [kind, n] of history) {
       const lock = [...held][n % Math.max(1, held.size)];
       // Offsets without a record put gaps between those of a key.
@@ -141,13 +154,16 @@ test("key selector: each key's records finish in order, whatever is cached, stor
         settle(...lock, [release, release, reject, renew, putBackType][n % 5] ?? release);
       else if (kind === "advance") model.advance(n % 70);
       else if (kind === "reload") model.reload();
+      else if (kind === "clear" && n % 2 === 0) clear();
       else if (kind === "evict") model.state.dropCache();
       else if (kind === "compact" && isLossy) model.log.delete(n % (model.end + 1));
       else if (kind === "trim" && isLossy && n % 3 === 0)
         model.start = Math.max(model.start, n % (model.end + 1));
       const { ordered, deadCount } = model.state.toStored();
       if (!isLossy)
-        expect((ordered?.unfinished ?? 0) + accepted.size + deadCount).toBe(model.state.scanOffset);
+        expect((ordered?.unfinished ?? 0) + accepted.size + cleared.size + deadCount).toBe(
+          model.state.scanOffset,
+        );
     }
     for (let i = 0; !model.state.canSwitch || model.state.scanOffset < model.end; i += 1) {
       expect(i).toBeLessThan(5000);
@@ -155,7 +171,9 @@ test("key selector: each key's records finish in order, whatever is cached, stor
       hold(fetch(i));
       for (const lock of held) settle(...lock, accept);
     }
-    const retained = [...model.log.keys()].filter((offset) => offset >= model.start);
+    const retained = [...model.log.keys()].filter(
+      (offset) => offset >= model.start && !cleared.has(offset),
+    );
     expect(retained.filter((offset) => !delivered.has(offset))).toEqual([]);
     const unaccepted = retained.filter((offset) => !accepted.has(offset));
     expect(unaccepted.length).toBeLessThanOrEqual(model.state.toStored().deadCount);

@@ -33,7 +33,13 @@ import type { Backoff } from "../../store/backoff_page.ts";
 import type { Backoffs } from "../../store/backoffs.ts";
 import type { CachedRecord, KeyPage } from "../cached_records.ts";
 import { DeadRanges } from "../dead_ranges.ts";
-import { type Acknowledgment, type ArchivingRecord, type Delivery, Selector } from "../selector.ts";
+import {
+  type Acknowledgment,
+  type ArchivingRecord,
+  type Cleared,
+  type Delivery,
+  Selector,
+} from "../selector.ts";
 import { FinishedRanges } from "./finished_ranges.ts";
 import { KeyCache } from "./key_cache.ts";
 import { digestIn, digestOfOffset, KeyCursor } from "./key_cursor.ts";
@@ -312,6 +318,40 @@ export class KeySelector extends Selector {
     this.deletedCount += Math.max(0, passed - this.#finished.countIn(this.scanOffset, logStart));
     this.scanOffset = logStart;
     this.isDirty = true;
+  }
+
+  /**
+   * A key whose head is running keeps only that. Its cursor could grow again and read the log from there, so the
+   * other offsets become finished ranges:
+   *
+   * 1. Job 3 runs, job 5 of its key waits, and the queue is cleared up to offset 6.
+   * 2. Job 8 of that key arrives, and the cursor spans the offsets 3 to 8.
+   * 3. Job 3 finishes. A read from offset 4 passes over job 5, because it is in a finished range.
+   */
+  clear(end: number, rules: DeliveryRules, now: number): Cleared {
+    const from = this.scanOffset;
+    const to = Math.max(end, from);
+    let count = Math.max(0, countUsed(this.gaps(), from, to) - this.#finished.countIn(from, to));
+    for (const entry of this.backoffs.takeBelow(Infinity))
+      this.#resume(entry, { kind: "retry" }, rules, now);
+    this.dropCache();
+    for (const key of [...this.#keys.values()]) {
+      const keptCount = Number(key.attempt.kind !== "available");
+      count += key.count - keptCount;
+      Object.assign(key, { last: key.offset, count: keptCount, wasTrimmed: false });
+      this.cache.forgetGaps(key, Infinity);
+      this.cache.evict(key);
+      if (keptCount > 0) continue;
+      this.#unlist(key);
+      this.#keys.delete(key.digest);
+      this.#active.delete(key);
+      if (key.wasAcquired) this.#delivered.delete(key.offset);
+    }
+    const heads = Array.from(this.#keys.values(), ({ offset }) => offset).sort((a, b) => a - b);
+    this.#finished.cover(heads, to);
+    this.scanOffset = to;
+    this.isDirty = true;
+    return { count, isDone: true };
   }
 
   /**

@@ -43,6 +43,7 @@ import {
   addAcquired,
   type ArchivingRecord,
   attemptOf,
+  type Cleared,
   type Delivery,
   Selector,
 } from "../selector.ts";
@@ -269,6 +270,12 @@ export class OffsetSelector extends Selector {
     const { length } = this.backoffs.takeBelow(logStart);
     this.isDirty ||= length > 0;
     this.deletedCount += length + this.skip(0, logStart);
+  }
+
+  clear(end: number): Cleared {
+    const { length } = this.backoffs.takeBelow(end);
+    this.isDirty ||= length > 0;
+    return { count: length + this.skip(0, end), isDone: true };
   }
 
   /** As in Kafka, offsets below the start offset are ignored. */

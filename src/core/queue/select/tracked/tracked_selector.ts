@@ -42,6 +42,7 @@ import {
   type ArchivingRecord,
   attemptOf,
   backoffOf,
+  type Cleared,
   type Delivery,
   Selector,
 } from "../selector.ts";
@@ -422,23 +423,40 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   trim(logStart: number): void {
     if (this.#endings.dropped.trim(logStart)) this.isDirty = true;
     this.#skipped.forgetBelow(logStart);
-    this.#places.finishBackoffsBelow(logStart, ({ offset, count }) => this.#remove(offset, count));
-    for (let at = this.#places.waiting.next(0); at < logStart; at = this.#places.waiting.next(at))
-      this.#remove(at, 0);
-    for (const { offset, attempt } of this.isolatedCount > 0 ? this.#places.active.values() : [])
-      if (offset < logStart && attempt.kind === "available") this.#remove(offset, attempt.count);
+    this.#removeBelow(logStart, true);
     if (this.scanOffset >= logStart) return;
     this.deletedCount += countUsed(this.gaps(), this.scanOffset, logStart);
     this.scanOffset = logStart;
     this.isDirty = true;
   }
 
-  /** Finishes a job whose record the log has deleted. The ID of a job without a row is not known. */
-  #remove(offset: number, attemptCount: number): void {
+  /** It takes only indexed jobs, so that each ID gets its outcome. */
+  clear(end: number, _rules: unknown, _now: number, countMax: number): Cleared {
+    const { waiting, unfinishedCount } = this.#places;
+    const { readOffset } = this;
+    let to = waiting.next(0);
+    for (let room = countMax; room > 0 && to < readOffset; room -= 1) to = waiting.next(to + 1);
+    to = Math.min(to, readOffset);
+    this.#removeBelow(to, false);
+    return { count: unfinishedCount - this.#places.unfinishedCount, isDone: to >= end };
+  }
+
+  #removeBelow(end: number, isDeleted: boolean): void {
+    const places = this.#places;
+    places.finishBackoffsBelow(end, ({ offset, count }) => this.#remove(offset, count, isDeleted));
+    for (let at = places.waiting.next(0); at < end; at = places.waiting.next(at))
+      this.#remove(at, 0, isDeleted);
+    for (const { offset, attempt } of this.isolatedCount > 0 ? places.active.values() : [])
+      if (offset < end && attempt.kind === "available")
+        this.#remove(offset, attempt.count, isDeleted);
+  }
+
+  /** Finishes a job that is cleared, or whose record the log has deleted. The ID of a job without a row is not known. */
+  #remove(offset: number, attemptCount: number, isDeleted = true): void {
     const { table } = this.#places;
     const row = table.find(offset);
     if (row !== none) this.#addRemoved(offset, table.optionsAt(row), attemptCount);
-    this.#delete(offset, true);
+    this.#delete(offset, isDeleted);
   }
 
   readonly #addRemoved = (offset: number, id: IdDigest, attemptCount: number): void => {
