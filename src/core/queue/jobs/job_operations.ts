@@ -121,7 +121,9 @@ function* lookUpJobs(
     if (payload === undefined) break;
     const offset = known?.offset ?? offsets[i - ids.length] ?? -1;
     const needsRecord = tracked === null || (includesRecords && known !== undefined && !payload);
-    const canRead = needsRecord && cursor.logStart <= offset && offset < cursor.end;
+    // The scan may have admitted a job that was appended after the request arrived.
+    const end = Math.max(cursor.end, tracked?.readOffset ?? 0);
+    const canRead = needsRecord && cursor.logStart <= offset && offset < end;
     const page = canRead ? yield* cursor.seek(offset) : undefined;
     if (page === null || bytes >= responseBytesMax) break;
     if (page !== undefined && isJobsError(page)) return page;
