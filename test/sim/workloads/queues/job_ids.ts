@@ -2,7 +2,7 @@
 // clients do, so that every call takes effect once. A job's value is its name, and its key is its ID.
 
 import { ErrorCode } from "../../../../src/base/error_code.ts";
-import { topicId } from "../../../../src/base/ids.ts";
+import { partitionIndex, topicId } from "../../../../src/base/ids.ts";
 import { Attribute } from "../../../../src/contracts/log/batch_summary.ts";
 import { DelayHeader, delayTopicOf } from "../../../../src/contracts/log/delays.ts";
 import {
@@ -448,8 +448,11 @@ export class IdUsers {
       const node = client.guessLeader(topic, 0);
       const response = yield* client.request(node, "ShareAcknowledge", 2, request);
       const result = response?.responses[0]?.partitions[0];
-      // The lock has expired, or an earlier attempt has ended it.
-      return result?.errorCode === ErrorCode.INVALID_RECORD_STATE || isOk(result) || null;
+      if (result?.errorCode !== ErrorCode.INVALID_RECORD_STATE) return isOk(result) || null;
+      // The lock has expired, or an earlier attempt has ended it. But a former leader never knew it.
+      const { image } = scenario.cluster;
+      const slot = image.topicByName(topic)?.slotOf(partitionIndex(0));
+      return (slot !== undefined && image.leaderOf(slot) === node.id) || null;
     });
     history.confirmEnding(fetch);
     scenario.count(ending);
