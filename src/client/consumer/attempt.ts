@@ -292,6 +292,15 @@ export class Attempt implements Received<unknown> {
     return (this.#controller ??= new AbortController()).signal;
   }
 
+  get abortReason(): unknown {
+    return this.#controller?.signal.reason;
+  }
+
+  /** Whether the attempt has failed if its handler throws this. */
+  isFailure(_thrown: unknown): boolean {
+    return true;
+  }
+
   abort(reason: unknown): void {
     (this.#controller ??= new AbortController()).abort(reason);
   }
@@ -331,8 +340,13 @@ export class HandlerRunner {
    * attempt. Never throws. If the promise rejects, pass its reason to `errorOf`.
    */
   run(attempt: Attempt): Promise<unknown> | null {
+    if (attempt.raw.erased && this.#options.onErased === undefined) return null;
+    return this.inContext(() => inSpan(this.#group, attempt, () => this.#runInTime(attempt)));
+  }
+
+  #runInTime(attempt: Attempt): Promise<unknown> | null {
     const { timeoutMs } = this.#options;
-    if (timeoutMs === undefined) return this.inContext(() => this.#start(attempt));
+    if (timeoutMs === undefined) return this.#start(attempt);
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
         const message = `the handler exceeded timeoutMs (${timeoutMs} ms)`;
@@ -341,7 +355,7 @@ export class HandlerRunner {
         reject(cause);
         attempt.abort(cause);
       }, timeoutMs);
-      const ended = Promise.resolve(this.inContext(() => this.#start(attempt)))
+      const ended = Promise.resolve(this.#start(attempt))
         .then(resolve, reject)
         .then(() => clearTimeout(timer));
     });
@@ -372,12 +386,13 @@ export class HandlerRunner {
 
   async #forget(attempt: Attempt): Promise<unknown> {
     const onErased = this.#options.onErased as Handler<unknown> | undefined; // proof: the value is null
-    return onErased && inSpan(this.#group, attempt, onErased);
+    return onErased?.(attempt);
   }
 
   #handle(attempt: Attempt, value: unknown): unknown {
     attempt.value = value;
-    return inSpan(this.#group, attempt, this.#handler);
+    const handler = this.#handler;
+    return handler(attempt);
   }
 
   report(error: RecordError): void {

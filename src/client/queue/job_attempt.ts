@@ -10,7 +10,7 @@ import {
   resultBytesMax,
 } from "../../contracts/log/jobs.ts";
 import { type SentOptions, sentOptionsOf } from "../../wire/job_options.ts";
-import { Attempt, PermanentError, type Received } from "../consumer/attempt.ts";
+import { Attempt, PermanentError, Postpone, type Received } from "../consumer/attempt.ts";
 import { UsageError } from "../errors.ts";
 import type { ConsumedRecord } from "../records/records.ts";
 import { stringify, type ValueCodec } from "../records/values.ts";
@@ -75,6 +75,10 @@ export class JobAttempt extends Attempt implements Job<unknown> {
       this.#lastProgress = bytes;
       this.#job.session?.onProgress();
     };
+  }
+
+  override isFailure(thrown: unknown): boolean {
+    return !(thrown instanceof Postpone && this.#job.canPostpone);
   }
 
   /** Each renewal repeats it, because the leader does not store it. */

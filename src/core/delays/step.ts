@@ -18,6 +18,9 @@ import { outboxKey } from "./outbox.ts";
 import type { Rounds } from "./rounds.ts";
 import { rearmed } from "./schedules.ts";
 
+/** The runs of a schedule lack these headers of W3C Trace Context, so that each starts a trace of its own. */
+const traceHeaders: ReadonlySet<string> = new Set(["traceparent", "tracestate"]);
+
 const outboxTombstoneBytes = 40;
 /** A queue's worker takes whole batches, so records without a key move on after this many bytes. */
 const stickyBytes = 32 * 1024;
@@ -83,7 +86,7 @@ export class StepBuilder {
       if (next.offset >= firingEnd) break;
       const stored = readPayload(payload);
       const id = stored.key ?? payload.subarray(0, 0);
-      const { key, headers, partition: chosen, schedule } = unwrap(stored);
+      const { key, headers: own, partition: chosen, schedule } = unwrap(stored);
       bytes += stepBytesOf(payload.length, id.length, schedule !== null);
       if (bytes > bytesMax && step.count > 0) break;
       if (schedule !== null && (this.firingsLeft -= 1) < 0) break;
@@ -101,6 +104,7 @@ export class StepBuilder {
       const partition = this.#partitionOf(target, key, chosen, payload.length);
       let lane = lanes.get(partition);
       if (lane === undefined) lanes.set(partition, (lane = { due, builder: new BatchBuilder() }));
+      const headers = schedule === null ? own : own.filter((each) => !traceHeaders.has(each.key));
       headers.push({ key: DelayHeader.id, value: id }, textHeader(DelayHeader.deliverAt, due));
       const place = schedule === null ? this.#rounds.dueHeaderOf(stored.headers) : null;
       if (place !== null) headers.push(place);

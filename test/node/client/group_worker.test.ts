@@ -14,6 +14,7 @@ import {
 import {
   Client,
   type ConsumeOptions,
+  Postpone,
   type Received,
   RecordError,
   UsageError,
@@ -608,7 +609,7 @@ test("arguments: a wrong one throws a UsageError at the call", async () => {
 });
 
 test(
-  "tracing: the span of each attempt continues the sender's trace",
+  "tracing: the span of each attempt continues the sender's trace, and has the attempt's status",
   async () => {
     const storage = new AsyncLocalStorage<Context>();
     const exporter = new InMemorySpanExporter();
@@ -643,6 +644,37 @@ test(
         ["process traced-jobs", "process traced", 2],
         ["process traced-jobs", "process traced", 0],
       ]);
+
+      exporter.reset();
+      const hooks = node.client.queue("traced-hooks", { schema: numbers });
+      await hooks.declare({ attempts: 1 });
+      for (const value of [0, 1, 2]) await hooks.send(value);
+      await node.client.topic("traced-hooks").send("no number");
+      const outcomes = [
+        () => Promise.reject(new Postpone(60_000)),
+        () => Promise.reject(new (class Declined extends Error {})()),
+        (signal: AbortSignal) => once(signal, "abort"),
+      ];
+      const options = { timeoutMs: 200, untilEmpty: true, onError() {} };
+      await hooks.work(({ value, signal }) => outcomes[value]?.(signal), options);
+      const statuses = exporter
+        .getFinishedSpans()
+        .map(({ status, attributes, events }) => [
+          status.code,
+          attributes["error.type"],
+          events.length,
+        ]);
+      expect(statuses).toEqual([
+        [0, undefined, 0],
+        [2, "Declined", 1],
+        [2, "TimeoutError", 1],
+        [2, "DecodeError", 1],
+      ]);
+
+      await tracer.startActiveSpan("request", () =>
+        hooks.schedule(1, { id: "s", everyMs: 60_000 }),
+      );
+      expect((await hooks.lookUp({ id: "s" }))?.headers).not.toHaveProperty("traceparent");
     } finally {
       for (const api of [context, propagation, trace]) api.disable();
     }

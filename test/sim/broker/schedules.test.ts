@@ -83,6 +83,21 @@ test.each([-20_000 * day, -3 * hour, 3 * day])(
   },
 );
 
+test.each([
+  [{ delayMs: 1000 }, ["traceparent", "tracestate", "tenant"]],
+  [{ everyMs: 1000 }, ["tenant"]],
+])("delays: only a single record continues the trace of its sender (%j)", (rule, kept) => {
+  const cluster = start();
+  const headers = [
+    ...["traceparent", "tracestate", "tenant"].map((key) => textHeader(key, "x")),
+    ...Object.entries(rule).map(([key, ms]) => textHeader(DelayHeader[key as "everyMs"], ms)),
+  ];
+  const record = { key: bytesOf("a"), value: bytesOf("v"), timestamp: -1, headers };
+  produceBatch(cluster.node(1), buildBatch([record]), { name });
+  cluster.tick(1100);
+  expect(delivered(cluster)[0]?.slice(0, -2)).toEqual(kept.map((key) => `${key}=x`));
+});
+
 test("delays: a retry reports the times of its first attempt, also after a restart", () => {
   const cluster = start();
   const { wall } = cluster;
