@@ -84,7 +84,7 @@ export const ShareFetch = api("ShareFetch", {
     isOrdered: bool.tag(extensionTag + 20),
     /** Likewise: the queue applies the headers of jobs, and takes results and progress. */
     isTracked: bool.tag(extensionTag + 21),
-    /** Likewise: each acquired record counts against a limit, so fetch only what can start at once. */
+    /** Likewise: each acquired record counts against a limit or would die in a crash, so fetch only what can start at once. */
     isLimited: bool.tag(extensionTag + 22),
     /** Likewise: more jobs will start when the rate limit allows it, so the queue is not empty. */
     isThrottled: bool.tag(extensionTag + 23),

@@ -101,7 +101,7 @@ export {
   RetryAfter,
 } from "./consumer/attempt.ts";
 export type { JobLinkOptions, Link, LinkOptions } from "./links.ts";
-export type { WorkOptions } from "./queue/queue_worker.ts";
+export type { RunningWorker, WorkOptions } from "./queue/queue_worker.ts";
 export type { SendOptions, Topic } from "./topic.ts";
 export type { JobOptions } from "../admin/admin.ts";
 export type { Job } from "./queue/job_attempt.ts";

@@ -152,6 +152,7 @@ export function drawParameters(
   unused.delete("keyReads");
   unused.delete("orderedQueue");
   unused.delete("trackedQueue");
+  unused.delete("noRepeats");
   unused.delete("delays");
   unused.delete("wrongClock");
   const trackedQueue = Number(overrides["trackedQueue"] ?? (isUnfixed && seed % 10 === 6));
@@ -186,6 +187,11 @@ export function drawParameters(
     orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: the workload in workloads/queues/tracked_queue.ts runs too. */
     trackedQueue,
+    /**
+     * 1: the plain, the ordered and the tracked queue repeat no job. That needs the latest feature level,
+     * and no topology in which a save takes longer than a lock lasts.
+     */
+    noRepeats: Number(overrides["noRepeats"] ?? (isUnfixed && seed % 4 !== 3 && seed % 3 === 1)),
     /** 1: the workload in workloads/delays.ts runs too. */
     delays: Number(overrides["delays"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: that workload sets one machine's clock wrong by days. Use it with three machines or more. */

@@ -206,3 +206,12 @@ test("cluster: an unknown parameter or fault is rejected", () => {
   expect(() => simulate(1, { node: 3 })).toThrow("unknown parameter node");
   expect(() => simulate(1, { faults: "flood" })).toThrow("faults must be one of");
 });
+
+test.each([{ workloads: "share" }, { orderedQueue: 1 }, { trackedQueue: 1 }])(
+  "cluster: a queue can promise to repeat no job (%j)",
+  (queue) => {
+    const faults = { nodes: 3, faults: "crash", durability: "fsync", durationMs: 3000 };
+    const counts = simulateOrExplain(1, { ...faults, workloads: "", ...queue, noRepeats: 1 });
+    expect(counts).toHaveProperty("unrepeatedDeliveries");
+  },
+);

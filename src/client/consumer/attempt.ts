@@ -293,7 +293,8 @@ export class Attempt implements Received<unknown> {
   }
 
   get abortReason(): unknown {
-    return this.#controller?.signal.reason;
+    const reason: unknown = this.#controller?.signal.reason;
+    return reason;
   }
 
   /** Whether the attempt has failed if its handler throws this. */

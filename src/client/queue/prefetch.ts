@@ -15,7 +15,8 @@ const fetchMsMax = 1500;
 export const lateMs = 1000;
 
 export class Prefetch {
-  readonly #concurrency: number;
+  /** How many handlers the worker runs at once. */
+  concurrency: number;
   /** The moving average of a handler's duration. Infinite while it is unknown. */
   #handlerMs = Infinity;
   /** The same for a fetch, without its wait for jobs. */
@@ -25,7 +26,7 @@ export class Prefetch {
   #counted = { since: 0, jobCount: 0 };
 
   constructor(concurrency: number) {
-    this.#concurrency = concurrency;
+    this.concurrency = concurrency;
   }
 
   get count(): number {
@@ -51,7 +52,7 @@ export class Prefetch {
   }
 
   #jobsIn(ms: number): number {
-    return (this.#concurrency * ms) / this.#handlerMs;
+    return (this.concurrency * ms) / this.#handlerMs;
   }
 
   onHandled(ms: number): void {

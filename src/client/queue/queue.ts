@@ -49,7 +49,7 @@ import { type DeadJobSelection, deadSelectionOf } from "./dead_jobs.ts";
 import type { Job, JobAttempt } from "./job_attempt.ts";
 import { type JobStatus, resultOf, statusOf } from "./job_status.ts";
 import type { QueueJobs } from "./queue_jobs.ts";
-import { QueueWorker, type WorkOptions } from "./queue_worker.ts";
+import { QueueWorker, type RunningWorker, type WorkOptions } from "./queue_worker.ts";
 
 export interface QueueOptions<ResultInput = unknown, Result = ResultInput> {
   /** The share group of the workers. Each group gets every job. Default: the queue's name. */
@@ -246,6 +246,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   /**
    * Calls the handler for each job that this worker takes. A job is finished when the handler resolves,
    * and is retried when it throws. Resolves after `signal` or `client.close()` has stopped the worker.
+   * The returned promise has the worker's `concurrency`, which you can change.
    * @throws KafkaError on an error that a retry cannot fix, such as a missing permission.
    * @example
    * await emails.work((job) => sendEmail(job.value, job.signal), { concurrency: 10, timeoutMs: 60_000 });
@@ -253,7 +254,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   work(
     handler: (job: Job<T>) => ResultInput | PromiseLike<ResultInput>,
     options: WorkOptions = {},
-  ): Promise<void> {
+  ): RunningWorker {
     checkArgument("work", "the handler", handler, callback);
     checkOptions("work", options, { ...workerRules, untilEmpty: flag, allowExpiry: flag });
     const { allowExpiry = this.#jobs.allowsExpiry } = options;
@@ -265,10 +266,20 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
         ? handler
         : async (job: Job<T> & JobAttempt) => job.setResult(await handler(job), codec);
     const runner = new HandlerRunner(this.group, this.codec, run, options);
-    return this.host.run(
-      () => new QueueWorker(network, subscription, runner, { ...options, allowExpiry }),
-      options.signal,
-    );
+    let worker: QueueWorker | undefined;
+    let { concurrency = 1 } = options;
+    const start = () =>
+      (worker = new QueueWorker(network, subscription, runner, { ...options, allowExpiry }));
+    const done = Object.assign(this.host.run(start, options.signal), { concurrency });
+    return Object.defineProperty(done, "concurrency", {
+      enumerable: false,
+      get: () => concurrency,
+      set(value: number) {
+        checkArgument("worker", "concurrency", value, workerRules.concurrency);
+        concurrency = value;
+        worker?.setConcurrency(value);
+      },
+    });
   }
 
   /**

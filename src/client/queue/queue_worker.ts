@@ -54,6 +54,19 @@ export interface WorkOptions extends WorkerOptions {
   readonly onConfirmed?: (job: PartitionId & { readonly offset: number }) => void;
 }
 
+/** Settles when the worker has stopped. */
+export interface RunningWorker extends Promise<void> {
+  /**
+   * How many handlers run at once. After you lower it, the running handlers go on, and no job starts until
+   * fewer than that many are left.
+   * @throws UsageError unless the new value is an integer of at least 1.
+   * @example
+   * const worker = emails.work(send, { concurrency: 4 });
+   * worker.concurrency = 3;
+   */
+  concurrency: number;
+}
+
 /** Node -1 stands for the partitions without a leader, and its fetch only refreshes the metadata. */
 interface Leader {
   readonly id: number;
@@ -101,7 +114,6 @@ export class QueueWorker {
   readonly #topics: readonly string[];
   readonly #runner: HandlerRunner;
   readonly #options: WorkOptions;
-  readonly #concurrency: number;
   readonly #retries: RetryPolicy;
   readonly #membership: ShareMembership;
   readonly #host: SessionHost;
@@ -137,8 +149,7 @@ export class QueueWorker {
     this.#topics = subscription.topics;
     this.#runner = runner;
     this.#options = options;
-    this.#concurrency = options.concurrency ?? 1;
-    this.#prefetch = new Prefetch(this.#concurrency);
+    this.#prefetch = new Prefetch(options.concurrency ?? 1);
     this.#retries = new RetryPolicy(network, options, options.untilEmpty);
     this.#membership = new ShareMembership(
       network,
@@ -156,6 +167,16 @@ export class QueueWorker {
     };
     this.#displaced = new DisplacedJobs(network, this.#host);
     this.done = this.#run();
+  }
+
+  get #concurrency(): number {
+    return this.#prefetch.concurrency;
+  }
+
+  /** Running handlers go on. No job starts until fewer than `concurrency` of them are left. */
+  setConcurrency(concurrency: number): void {
+    this.#prefetch.concurrency = concurrency;
+    if (!this.#isStopped) this.#schedule();
   }
 
   /** Stops, sends the outcomes and leaves the group. `done` has the result. */
@@ -314,11 +335,13 @@ export class QueueWorker {
     const suspect = this.#isolated?.job ?? this.#waiting.find(({ isSuspect }) => isSuspect);
     const isFull = this.#runningCount >= this.#concurrency;
     const { waitMsMax } = this.#prefetch;
+    // Several leaders can each fill the room of a worker that must not prefetch.
+    let room = this.#isLimited ? this.#concurrency - this.#runningCount : Infinity;
     this.#waiting = this.#waiting.filter((job) => {
       if (job.isLost || job.type !== null) return false;
       const isLate = isFull && now - job.receivedAt >= waitMsMax && job.session?.isPyralog;
       if (isLate) this.#prefetch.onLate();
-      if (!isLate && !this.#isStopped && (suspect ?? job) === job) return true;
+      if (!isLate && !this.#isStopped && (suspect ?? job) === job && room-- > 0) return true;
       putBack(job);
       return false;
     });
@@ -327,7 +350,7 @@ export class QueueWorker {
   #fetch(now: number): void {
     if (this.#isStopped || this.#hasSuspect) return;
     const leaders = [...this.#leaders.values()];
-    // A prefetched job would count against a limit long before it starts.
+    // A prefetched job would count against a limit long before it starts, or die in a crash without a start.
     const prefetch = this.#isLimited ? 0 : this.#prefetch.count;
     const reserved = leaders.reduce((sum, each) => sum + each.reserved, 0);
     const room =
@@ -375,7 +398,7 @@ export class QueueWorker {
     // A handler that blocks the event loop would pass for distance.
     const wasBlocked = this.#blockedAt > sentAt || now - this.#pumpedAt > 2 * tickMs;
     if (error === null && !wasBlocked) this.#prefetch.onFetched(now - sentAt, pollMs, now);
-    if (error === null) this.#isLimited = session.isLimited;
+    if (error === null || jobs.length > 0) this.#isLimited = session.isLimited;
     for (const job of jobs) {
       this.#waiting.push(job);
       this.#options.onFetched?.({ ...job.source, offset: job.offset }, job.lockedAt);
@@ -520,8 +543,7 @@ export class QueueWorker {
 
   #onFailure(job: Job, attempt: Attempt, reason: unknown, startedAt: number): void {
     const error = this.#runner.errorOf(attempt, reason);
-    const isPostponed = error.cause instanceof Postpone && job.canPostpone;
-    if (!job.isLost && !isPostponed) this.#runner.report(error);
+    if (!job.isLost && attempt.isFailure(reason)) this.#runner.report(error);
     const end = (): void => this.#onOutcome(job, error, startedAt);
     // A handler that ignores its timeout keeps its lock, so that no job of its key overlaps with it.
     if (job.isOrdered && error.kind === "timed-out") void this.#runner.endOf(attempt).then(end);

@@ -141,7 +141,7 @@ export class ShareSession {
   /** A key's next job waits for the outcome of the one before it. */
   isOrdered = false;
   isTracked = false;
-  /** Each job that the worker holds counts against a limit of the queue. */
+  /** Each job that the worker holds counts against a limit of the queue, or would die in a crash. */
   isLimited = false;
   /** The queue has jobs that wait for its rate limit. */
   isThrottled = false;

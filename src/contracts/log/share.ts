@@ -104,7 +104,7 @@ export interface DeliveryState {
    * last one. Null if the state has no pages, and `runs` has such records as available.
    */
   readonly backoffs?: { readonly count: number; readonly end: number } | null;
-  /** Only in a leader's last save. `runs` has these records as available. */
+  /** Only in a leader's last save, unless the queue repeats no job. `runs` has these records as available. */
   readonly locks?: readonly StoredLock[];
   /** If set, `runs` only marks the records that were finished before the group became ordered, or cleared. */
   readonly ordered?: OrderedState | null;

@@ -1,7 +1,7 @@
 // What happens to one job of a queue, whichever selector has chosen it. README.md has the diagram.
 //
 // Invariants: only `acquire` raises the count; only an acquired job has a holder; in a declared queue, a
-// delivery without an outcome makes a dead letter only if it was isolated.
+// delivery without an outcome makes a dead letter only if it was isolated, or if the queue repeats no job.
 
 import { assert } from "../../base/assert.ts";
 import { exponentialBackoffMs } from "../../base/backoff.ts";
@@ -22,7 +22,14 @@ export interface DeliveryRules {
   readonly deadLetterTopic: string;
   /** If false, the group treats crashes as Kafka does. */
   readonly isDeclared: boolean;
+  /** If false, every selector stores its locks, and a delivery without an outcome is the job's last. */
+  readonly repeatsAfterCrash?: boolean;
 }
+
+/** The error of a job whose last delivery ended without an outcome. */
+export const abandonedError = "its worker disconnected, or its lock expired";
+export const notRepeatedError =
+  "it was handed out and got no outcome, so it may have run, and the queue repeats no job after a crash";
 
 interface History {
   /** The deliveries that count, including the current one. */
@@ -47,6 +54,8 @@ export interface Acquired extends History {
   readonly isProvisional: boolean;
   /** The lock is being stored, or was loaded, so the holder may never have got the job. Not stored. */
   readonly isInDoubt: boolean;
+  /** The lock is being stored, so the holder has certainly not got the job. Not stored. */
+  readonly isUnsent: boolean;
 }
 
 /** Its due time is in `Backoffs`, so `retry` may come earlier than `dueAt`. */
@@ -80,6 +89,8 @@ export interface Acquire {
   readonly confirmsStarts: boolean;
   /** The lock was loaded, or the job is sent only after a save, which `send` follows. */
   readonly isInDoubt: boolean;
+  /** An earlier leader has stored the lock, and may have sent the job. */
+  readonly isLoaded?: boolean;
 }
 
 export type Event =
@@ -124,7 +135,9 @@ export function transition(
     assert(from.kind === "available", "only an available job is acquired");
     const count = from.count + 1;
     const isProvisional = event.confirmsStarts && from.wasAbandoned && count >= suspectDeliveries;
-    return locked(from, count, event.holder, now + rules.lockMs, isProvisional, event.isInDoubt);
+    const { holder, isInDoubt, isLoaded = false } = event;
+    const isUnsent = isInDoubt && !isLoaded;
+    return locked(from, count, holder, now + rules.lockMs, isProvisional, isInDoubt, isUnsent);
   }
   if (event.kind === "retry" || event.kind === "isolate") {
     assert(from.kind === "backoff", "only a job in backoff is retried");
@@ -175,8 +188,13 @@ export function transition(
  * 1. One that is provisional or in doubt. The job may have been in a response that the process never read.
  * 2. A last one that was not isolated. A job that has failed four times in an outage must not become a
  *    dead letter because a neighbor kills its fifth delivery. It repeats that delivery as a last suspect.
+ *
+ * A queue that repeats no job excuses only a job that this leader has not sent, because any other may have
+ * started (ADR 445).
  */
 function abandon(from: Acquired, rules: DeliveryRules, now: number): Attempt {
+  if (rules.repeatsAfterCrash === false && !from.isUnsent)
+    return giveUp(from, false, notRepeatedError, rules);
   if (from.isInDoubt) return putBack({ ...from, wasAbandoned: true }, rules, now);
   const isLast = from.count >= rules.deliveryLimit;
   const isExcused = from.isProvisional || (isLast && rules.isDeclared && !from.isIsolated);
@@ -223,6 +241,7 @@ function locked(
   until: number,
   isProvisional: boolean,
   isInDoubt: boolean,
+  isUnsent = false,
 ): Acquired {
   return {
     kind: "acquired",
@@ -233,6 +252,7 @@ function locked(
     until,
     isProvisional,
     isInDoubt,
+    isUnsent,
   };
 }
 

@@ -117,7 +117,8 @@ export class Shares implements PartitionFeature {
 
   /** Whether other jobs may wait for the outcomes of those that the group delivers from these partitions. */
   awaitsOutcomes(group: string, fetched: Parameters<FetchDone>[0] = []): boolean {
-    const isSelected = storesLocks(selectorKindOf(this.rulesOf(group)));
+    const rules = this.rulesOf(group);
+    const isSelected = storesLocks(selectorKindOf(rules), rules);
     return isSelected || fetched.some(({ source }) => source.loaded?.storesLocks);
   }
 
@@ -215,7 +216,7 @@ export class Shares implements PartitionFeature {
     if (found?.state) return this.#apply(found, session, target, done);
     // The previous leader may have handed over the member's locks.
     const mayInherit =
-      session.isTemporary || session.keepsLocks || storesLocks(selectorKindOf(rules));
+      session.isTemporary || session.keepsLocks || storesLocks(selectorKindOf(rules), rules);
     if (!mayInherit) return this.#apply(null, session, target, done);
     this.loaded.whenLoaded(group, slot, ownerOf(call), (loaded) => {
       if (loaded === ErrorCode.NOT_LEADER_OR_FOLLOWER) done(loaded);
@@ -251,7 +252,10 @@ export class Shares implements PartitionFeature {
       for (const slot of acquiredIn) {
         const loaded = this.loaded.find(group, slot);
         // A worker that has only lost its connection may still be running a job that others wait for.
-        if (loaded?.state?.inFlightCount && (hasStopped || !storesLocks(loaded.state.kind)))
+        if (
+          loaded?.state?.inFlightCount &&
+          (hasStopped || !storesLocks(loaded.state.kind, loaded.rules))
+        )
           holders.set(loaded, (holders.get(loaded) ?? new Set<string>()).add(member));
       }
     for (const [loaded, members] of holders) {

@@ -5,7 +5,7 @@
 //
 //   waiting -> running -> done
 //                      -> retrying -> running ...
-//                      -> dead        the last attempt has failed, or the job was rejected
+//                      -> dead        the last attempt has failed, the job was rejected, or it must not be repeated
 //   waiting, retrying  -> canceled    by a cancel, or by a newer job of its ID
 //                      -> removed     by a clear, a trim, retention or a reset
 //   duplicate                         its ID had an unfinished job, so it never waited
@@ -81,6 +81,7 @@ export interface Settings {
   readonly backoffMs: number;
   readonly concurrency: number | null;
   readonly concurrencyPerKey: number | null;
+  readonly repeatAfterCrash: boolean;
 }
 
 export interface Queue {
@@ -134,6 +135,7 @@ const defaults: Settings = {
   backoffMs: 1000,
   concurrency: null,
   concurrencyPerKey: null,
+  repeatAfterCrash: true,
 };
 
 export const isUnfinished = (row: Row): boolean => row.state === "running" || isQueued(row);
@@ -335,6 +337,12 @@ export function finish(topic: Topic, queue: Queue, row: Row, outcome: Outcome): 
   if (outcome.kind === "reject" || row.attempt >= attempts)
     return bury(topic, queue, row, outcome.error);
   requeue(queue, row, "retrying", backoffMs > 0 ? "job" : null);
+}
+
+/** A worker of a queue that repeats no job has ended without an outcome for its job. */
+export function abandon(topic: Topic, queue: Queue, row: Row): void {
+  queue.running = queue.running.filter((each) => each !== row);
+  bury(topic, queue, row, "no outcome");
 }
 
 function requeue(queue: Queue, row: Row, state: Row["state"], blocks: Scope | null): void {
@@ -539,7 +547,7 @@ export function allowErasure(): never {
   throw new Rejection(/queue/);
 }
 
-/** Only a tracked or an ordered queue keeps its locks. The interrupted run does not count as an attempt. */
+/** In a queue that loses its locks, the running jobs run again. The interrupted run does not count as an attempt. */
 export function restart(topic: Topic): void {
   for (const queue of queuesOf(topic).filter((each) => !keepsLocks(each)))
     for (const row of queue.running.splice(0)) {
@@ -548,7 +556,8 @@ export function restart(topic: Topic): void {
     }
 }
 
-export const keepsLocks = ({ settings }: Queue) => settings.trackJobs || settings.orderBy === "key";
+export const keepsLocks = ({ settings }: Queue) =>
+  settings.trackJobs || settings.orderBy === "key" || !settings.repeatAfterCrash;
 
 /** After a failover, a recovery or a restore, the cluster cannot know which jobs have run since its copy. */
 export function takeOverCopy(topic: Topic): void {

@@ -114,18 +114,6 @@ export const openDifferences: readonly OpenDifference<State>[] = [
     matches: (found) => (compareDeadJobs(found)?.missingCount ?? 0) > 0,
   },
   {
-    name: "postponed-job-runs-as-retrying",
-    fault:
-      "in a plain queue, a postponed job that runs again counts as retrying until the next save",
-    continues: true,
-    matches: (found) =>
-      found.view.endsWith(".counts") &&
-      differsOnlyIn(found, "retrying") &&
-      hasRun(found, /kind=postpone/) &&
-      queueOf(found)?.settings.trackJobs === false &&
-      (queueOf(found)?.running ?? []).some(({ attempt }) => attempt === 1),
-  },
-  {
     name: "due-job-loses-error",
     fault:
       "in a queue without tracking, a retrying job has no last error unless it waits for a backoff",

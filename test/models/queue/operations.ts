@@ -21,6 +21,7 @@ const settings = fc.record({
   orderBy: fc.constantFrom(...Array<undefined>(5), "key" as const),
   concurrency: fc.constantFrom(...Array<undefined>(5), 2, null),
   concurrencyPerKey: fc.constantFrom(...Array<undefined>(5), 1, null),
+  repeatAfterCrash: fc.constantFrom(undefined, undefined, false),
 });
 
 /** Creates a queue, changes its settings, or declares it again after a deletion. */
@@ -38,7 +39,10 @@ export const declare = fc.tuple(vias, groups, settings).map(([via, group, fields
       if (queue?.isDeclared !== true) return true;
       // The product makes these changes only once the running jobs, or all jobs, have finished.
       const startsTracking = given.trackJobs && !queue.settings.trackJobs;
-      return given.orderBy === undefined && !(startsTracking && queue.running.length > 0);
+      // The promise covers the jobs that start after it.
+      const stopsRepeats = given.repeatAfterCrash === false && queue.settings.repeatAfterCrash;
+      const needsRest = startsTracking || stopsRepeats;
+      return given.orderBy === undefined && !(needsRest && queue.running.length > 0);
     },
     run: (system) => system.declare(via, topicName, group, given),
     apply: (topic) => model.declare(topic, group, given),

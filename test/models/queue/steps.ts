@@ -220,6 +220,19 @@ export const hang = groups.map((group) =>
   }),
 );
 
+/** In any other queue, the rules that find a job which crashes its workers depend on timers. */
+export const abandon = groups.map((group) =>
+  queueStep(`kafka: ${group}.startAndAbandon()`, group, {
+    isEnabled: (_, queue) => !queue.settings.repeatAfterCrash && model.startable(queue).length > 0,
+    run: (system) => system.abandonOne(group),
+    apply(topic, queue, actual) {
+      const started = startOneOf(queue, actual);
+      if (started) model.abandon(topic, queue, started.row);
+      return started?.delivery;
+    },
+  }),
+);
+
 const outcomes: fc.Arbitrary<model.Outcome> = fc.oneof(
   { arbitrary: fc.constant({ kind: "succeed" } as const), weight: 4 },
   { arbitrary: values.map((n) => ({ kind: "fail", error: `error ${n}` }) as const), weight: 5 },

@@ -51,6 +51,7 @@ const lines = weighted<Line>(
   [400, steps.startOverHttp],
   [100, steps.startInClient],
   [15, steps.hang],
+  [60, steps.abandon],
   [350, steps.finishOldest],
   [100, steps.finishNewest],
   [10, steps.passOnHeaders],

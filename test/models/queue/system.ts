@@ -2,6 +2,8 @@
 
 import { PermanentError, Postpone } from "../../../src/client/consumer/attempt.ts";
 import { JobError } from "../../../src/client/queue/job_status.ts";
+import { ShareSessionEpoch } from "../../../src/contracts/log/share.ts";
+import { Session } from "../../compat/differential/session.ts";
 import type { Deployment } from "../harness/deployment.ts";
 import type { Job, Outcome, Queue, Selection, Settings } from "./model.ts";
 
@@ -133,8 +135,9 @@ export class System {
     const entries = Object.entries(given).map(([name, value]) => [name, value ?? none]);
     const fields = { ...Object.fromEntries(entries), group };
     if (via === "http") return void (await this.http("PUT", `/queues/${topic}`, fields));
-    const { trackJobs, backoffMs, ...rest } = fields;
+    const { trackJobs, backoffMs, repeatAfterCrash, ...rest } = fields;
     const flags = flagsOf({ ...rest, backoff: durationOf(backoffMs) });
+    if (repeatAfterCrash === false) flags.push("--no-repeat-after-crash");
     await this.cli(["queue", "declare", topic, ...flags, ...(trackJobs ? ["--track-jobs"] : [])]);
   }
 
@@ -289,6 +292,35 @@ export class System {
       },
       abandon: () => clearInterval(timer),
     };
+  }
+
+  /** A Kafka share consumer takes one job, and closes its session without an outcome. */
+  async abandonOne(group: string): Promise<{ value: number; attempt: number } | null> {
+    const { topicId, partitions } = await this.admin.topic(topicName);
+    const session = new Session({ name: "pyralog", address: this.deployment.server.address });
+    try {
+      const member = { groupId: group, memberId: crypto.randomUUID() };
+      const { responses } = await session.query("ShareFetch", 2, {
+        ...member,
+        shareSessionEpoch: ShareSessionEpoch.open,
+        maxWaitMs: 5000,
+        maxBytes: 1_000_000,
+        maxRecords: 1,
+        topics: [
+          { topicId, partitions: partitions.map((_, partitionIndex) => ({ partitionIndex })) },
+        ],
+      });
+      const closing = { ...member, shareSessionEpoch: ShareSessionEpoch.close };
+      await session.query("ShareAcknowledge", 2, closing);
+      const found = responses[0]?.partitions.find((each) => each.acquiredRecords.length > 0);
+      const range = found?.acquiredRecords[0];
+      const record = (await this.read()).find(
+        (each) => each.partition === found?.partitionIndex && each.offset === range?.firstOffset,
+      );
+      return range ? { value: Number(record?.value), attempt: range.deliveryCount } : null;
+    } finally {
+      session.close();
+    }
   }
 
   /** Runs a worker of the client that stops after its first job. Its handler can also outlast `timeoutMs`. */

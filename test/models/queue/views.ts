@@ -14,7 +14,7 @@ const numberOf = (value: unknown) => (value === undefined || value === null ? nu
 /** The client adds the class to a handler's error, and has its own words for a timeout and a postponement. */
 function errorTextOf(text: string | null | undefined): string | null {
   if (!text || text.startsWith("postponed")) return null;
-  return /error \d+/.exec(text)?.[0] ?? (/time/.test(text) ? "timeout" : text);
+  return /error \d+|no outcome/.exec(text)?.[0] ?? (/time/.test(text) ? "timeout" : text);
 }
 
 /** The fields of a job that the model decides, by state. A job whose record was deleted has no value. */
@@ -116,6 +116,7 @@ function viewsOf(group: string): QueueView[] {
           backoffMs,
           concurrency,
           concurrencyPerKey,
+          repeatAfterCrash: summaries[0].repeatAfterCrash,
         };
         return { waiting, delayed, running, retrying, dead, isPaused, settings };
       },

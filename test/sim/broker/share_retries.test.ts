@@ -4,7 +4,11 @@ import { expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
-import { AcknowledgeType, ShareSessionEpoch } from "../../../src/contracts/log/share.ts";
+import {
+  AcknowledgeType,
+  postponeType,
+  ShareSessionEpoch,
+} from "../../../src/contracts/log/share.ts";
 import type { ScriptedCluster, ScriptedNode, ScriptedOptions } from "../scripted.ts";
 import { deleteTopic, failOver } from "./coordinator_faults.ts";
 import { idOf, offsetsTopic } from "./group_requests.ts";
@@ -161,6 +165,16 @@ test("handover: a delivery takes no commit, and a receipt creates no group", () 
   const { responses } = stray.await(stray.start("ShareAcknowledge", { ...fields, topics }));
   expect(responses[0]?.partitions[0]?.errorCode).toBe(INVALID_RECORD_STATE);
   expect(retry(cluster, { groupId: "other" }).errorCode).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+});
+
+test("retries: a postponed job that runs again does not count as retrying", () => {
+  const { cluster, index, settle, take } = start();
+  expect([settle(0, 0, postponeType, 1000), progressOf(cluster, index)?.retried]).toEqual([
+    NONE,
+    1,
+  ]);
+  cluster.tick(1100, 100);
+  expect([take("a"), progressOf(cluster, index)?.retried]).toEqual(["0-0", 0]);
 });
 
 test("long polls: one reports its wait, and ends early if a partition has failed to load", () => {

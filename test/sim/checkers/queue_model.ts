@@ -15,6 +15,8 @@
 //        provisional, and none that did not happen.
 //   Q11  A delivery count includes every failure, and a job that was given up is not delivered again. A
 //        declared queue repeats an abandoned last attempt, but only once.
+//   Q12  In a queue that repeats no job, no leader delivers a job again unless its worker has released it
+//        or put it back. Q4 then also lets the queue give up a job after a delivery without an outcome.
 //
 // A lock is *live* from its response until a lock duration after its request, unless the worker has let
 // go of it. All times are virtual.
@@ -43,6 +45,8 @@ export interface QueueRules {
   readonly isOrdered: boolean;
   /** It repeats a last attempt that may have been ended by the crash of another job. */
   readonly isDeclared: boolean;
+  /** True if it is left out. */
+  readonly repeatsAfterCrash?: boolean;
 }
 
 /** One partition's part of a request that has got its response. */
@@ -80,6 +84,8 @@ export class Delivery {
   outcome: number | "stopped" | null = null;
   /** It was put back while its lock could not have expired. */
   isTakenBack = false;
+  /** Its outcome was confirmed while its lock could not have expired. */
+  isSettled = false;
 
   constructor(job: Job, acquired: Acquired, fetch: Exchange, receivedAt: number) {
     this.job = job;
@@ -175,6 +181,7 @@ export class QueueModel {
     if (fetch.isCurrent) this.#checkConfirmedOutcomes(delivery);
     for (const earlier of job.deliveries) this.#checkAgainst(delivery, earlier);
     this.#checkCount(delivery);
+    if (this.rules.repeatsAfterCrash === false) this.#checkRepeat(job);
     if (this.isOrdered && this.isLive(delivery)) this.#checkOrder(delivery);
     if (this.isLive(delivery)) this.jobs?.onLiveDelivery(delivery);
     job.deliveries.push(delivery);
@@ -208,6 +215,14 @@ export class QueueModel {
       const isCalm = !hasFaults && parameters.tinyPools === null;
       job.check(!isCalm || !earlier.acquired.isKept, "Q6", () => "has lost its lock");
     }
+  }
+
+  /** A lock is stored before its job is sent, so this holds for deposed leaders and late responses too. */
+  #checkRepeat(job: Job): void {
+    this.#scenario.count("unrepeatedDeliveries");
+    const isReturned = ({ outcome }: Delivery) => outcome === release || outcome === putBackType;
+    const describe = () => "was delivered again, although its worker had not returned it";
+    job.check(job.deliveries.every(isReturned), "Q12", describe);
   }
 
   /** A loaded state knows the deliveries that it has made itself. */
@@ -268,6 +283,7 @@ export class QueueModel {
     else if (type === release) job.failures.push({ confirmedAt: this.#now, dueAt });
     else if (type === reject) job.rejectedAt = Math.min(job.rejectedAt, this.#now);
     else job.acceptedAt = Math.min(job.acceptedAt, this.#now);
+    delivery.isSettled ||= type !== renew && this.#isUnexpired(delivery);
     if (type === accept) this.#scenario.count("shareAccepts");
   }
 
@@ -283,7 +299,15 @@ export class QueueModel {
     const isRejected = job.deliveries.some(
       (each) => each.outcome === reject && each.receivedAt <= time,
     );
-    return isRejected || this.#attemptsMax(job, time) >= this.rules.attempts;
+    const isAbandoned = this.rules.repeatsAfterCrash === false && this.#mayBeAbandoned(job);
+    return isRejected || isAbandoned || this.#attemptsMax(job, time) >= this.rules.attempts;
+  }
+
+  /** A leader that loses its state or its partition can leave a stored lock whose job no worker has got. */
+  #mayBeAbandoned({ deliveries }: Job): boolean {
+    const { hasFaults, parameters } = this.#scenario;
+    const isCalm = !hasFaults && parameters.tinyPools === null;
+    return !isCalm || deliveries.some(({ isSettled }) => !isSettled);
   }
 
   // A response in flight can add an attempt, so the methods below are for after the workers have stopped.
@@ -314,7 +338,7 @@ export class QueueModel {
     );
     const count = Number(text(DeadLetterHeader.deliveryCount));
     job.check(
-      count <= attempts,
+      count <= attempts + Number(this.rules.repeatsAfterCrash === false),
       "Q10",
       () => `has a dead letter with ${count} of ${attempts} attempts`,
     );

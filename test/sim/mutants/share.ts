@@ -28,12 +28,18 @@ const crashingOrder = {
   diskMsMax: 1,
   durationMs: 4000,
 };
+const crashingWithoutRepeats = {
+  ...crashingOrder,
+  orderedQueue: 0,
+  workloads: "share",
+  noRepeats: 1,
+};
 
 export const shareBugs: readonly PlantedBug[] = [
   {
     name: "share-last-save-without-locks",
     description: "a leader that steps down keeps its locks to itself",
-    edits: [[loadedPartition, "state?.locksOf(isKept) ?? []", "[] as StoredLock[]"]],
+    edits: [[loadedPartition, "[] : state.locksOf(isKept)", "[] : []"]],
     violation: /Q6/,
     overrides: moving,
   },
@@ -126,6 +132,20 @@ export const shareBugs: readonly PlantedBug[] = [
     edits: [[attempt, "waitFor(0, from.count - 1,", "waitFor(0, from.count,"]],
     violation: /Q4: .* attempts|Q10/,
     overrides: calm,
+  },
+  {
+    name: "no-repeat-lock-not-stored",
+    description: "a plain queue that repeats no job sends a job without a save of its lock",
+    edits: [[stateMachine, "this.isDirty ||= isInDoubt;", ""]],
+    violation: /Q12/,
+    overrides: crashingWithoutRepeats,
+  },
+  {
+    name: "no-repeat-retries-loaded-lock",
+    description: "a new leader takes a job with a loaded lock for one that was never sent",
+    edits: [[attempt, "&& !from.isUnsent)", "&& !from.isInDoubt)"]],
+    violation: /Q12/,
+    overrides: crashingWithoutRepeats,
   },
   {
     name: "ordered-first-failure-is-last",

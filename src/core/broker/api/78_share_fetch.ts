@@ -155,6 +155,7 @@ function responseOf(
   const group = call.request.groupId ?? "";
   const rules = broker.shares.rulesOf(group);
   const isTracked = call.request.includeAbandoned && rules.isTracked;
+  const hasLimit = rules.concurrency + rules.concurrencyPerKey + rules.rateLimitMax > 0;
   return {
     throttleTimeMs: 0,
     errorCode: ErrorCode.NONE,
@@ -164,7 +165,7 @@ function responseOf(
     nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
     isOrdered: call.request.includeAbandoned && broker.shares.awaitsOutcomes(group, fetched),
     isTracked,
-    isLimited: isTracked && rules.concurrency + rules.concurrencyPerKey + rules.rateLimitMax > 0,
+    isLimited: call.request.includeAbandoned && (hasLimit || !rules.repeatsAfterCrash),
     isThrottled:
       isTracked &&
       rules.rateLimitMax > 0 &&

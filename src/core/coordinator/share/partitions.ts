@@ -117,7 +117,7 @@ export function checksumOf(page: Uint8Array): number {
   return checksums.getOrInsertComputed(page, () => digestOfKey(page));
 }
 
-/** Leaves out the locks of a last save, whose holders stay in this cluster. */
+/** Leaves out `locks`, whose holders stay in this cluster. */
 export function exportState(groups: ShareGroups, key: PartitionKey): ExportedShareState | null {
   const group = groups.byId.get(key.group);
   const stored = storedAt(groups, key);

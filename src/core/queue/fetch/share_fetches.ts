@@ -143,7 +143,7 @@ export class ShareFetches {
       this.waiters.promise(first.loaded);
       return this.#complete(job);
     }
-    // The records of a read would not outlive the wait for a save.
+    // Cached records wait for a save, and the records of a read might not.
     if (cached.length > 0) return this.#lock(job, cached, []);
     if (reads.length > 0) return this.#read(job, reads);
     const isOver = this.#host.now >= job.deadline && !isPending;

@@ -14,6 +14,7 @@ import { JobState } from "../../../contracts/log/jobs.ts";
 import { deadLetterMessageCharsMax } from "../../../limits/limits.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import {
+  abandonedError,
   type Acquired,
   type Attempt,
   type DeliveryRules,
@@ -41,8 +42,8 @@ export function selectorKindOf(
  * Whether a job is sent only once its lock is stored. Such a lock survives a crash of the leader and a
  * closed connection, and other jobs may wait for its outcome.
  */
-export function storesLocks(kind: SelectorKind): boolean {
-  return kind !== "by-offset";
+export function storesLocks(kind: SelectorKind, rules: DeliveryRules): boolean {
+  return kind !== "by-offset" || rules.repeatsAfterCrash === false;
 }
 
 /** Inclusive offsets, with one `AcknowledgeType` for all of them or one for each. */
@@ -143,8 +144,6 @@ const renew = { kind: "renew" } as const;
 const putBack = { kind: "put-back" } as const;
 
 export abstract class Selector {
-  /** The error of a job whose last delivery ended without an outcome. */
-  protected static readonly abandonedError = "its worker disconnected, or its lock expired";
   abstract readonly kind: SelectorKind;
   /** The state has changed in a way that must be stored. The caller clears it. */
   isDirty = false;
@@ -261,7 +260,7 @@ export abstract class Selector {
       ...jobView(offset, jobStateOf(attempt)),
       attempt: attempt.count,
       attemptsMax: rules.isSingleAttempt ? 1 : rules.deliveryLimit,
-      error: failure || (wasAbandoned ? Selector.abandonedError : ""),
+      error: failure || (wasAbandoned ? abandonedError : ""),
       dueAt: entry?.dueAt ?? -Infinity,
       postponeScope: entry?.scope ?? -1,
     };

@@ -144,8 +144,8 @@ export class LoadedPartition {
   /** Whether its selector stores locks, or the one that it is about to switch to. */
   get storesLocks(): boolean {
     return (
-      storesLocks(selectorKindOf(this.rules)) ||
-      (this.state !== null && storesLocks(this.state.kind))
+      storesLocks(selectorKindOf(this.rules), this.rules) ||
+      (this.state !== null && storesLocks(this.state.kind, this.rules))
     );
   }
 
@@ -249,7 +249,9 @@ export class LoadedPartition {
     }
     if (state === null || this.#saving !== null) return;
     if (!state.isDirty && !this.#needsSync) return;
-    this.#savingChanges = state.isDirty ? this.#encode(state, []) : noChanges;
+    this.#savingChanges = state.isDirty
+      ? this.#encode(state, this.#locksOf(state, null))
+      : noChanges;
     if (state.isDirty && isMoving && outcomes.held.largeCount > 0)
       this.#awaited = outcomes.held.awaitLarge();
     state.isDirty = false;
@@ -270,6 +272,12 @@ export class LoadedPartition {
         for (const done of saving) done(code);
       },
     );
+  }
+
+  /** A queue that repeats no job stores all of its locks with each save. */
+  #locksOf(state: Selector, isKept: ((holder: string) => boolean) | null): readonly StoredLock[] {
+    if (!this.rules.repeatsAfterCrash) return state.locksOf(() => true);
+    return isKept === null ? [] : state.locksOf(isKept);
   }
 
   #encode(state: Selector, locks: readonly StoredLock[]): Changes {
@@ -302,7 +310,7 @@ export class LoadedPartition {
       this.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
       return done();
     }
-    const locks = state?.locksOf(isKept) ?? [];
+    const locks = state === null ? [] : this.#locksOf(state, isKept);
     // This save can overtake the one in flight, so it repeats that one's pages.
     const earlier = this.#savingChanges;
     const isSaved = state === null || (!state.isDirty && !earlier.state && locks.length === 0);

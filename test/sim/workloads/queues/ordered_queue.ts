@@ -34,6 +34,7 @@ function* run(scenario: Scenario): Task {
     deadLetterTopic: "dlq.ordered",
     isOrdered: true,
     isDeclared: true,
+    repeatsAfterCrash: scenario.parameters.noRepeats === 0,
   };
   const queue = new QueueModel(scenario, topic, rules);
   yield* createDeadLetterTopic(scenario, queue);

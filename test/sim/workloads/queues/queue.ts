@@ -43,6 +43,7 @@ export function groupConfigsOf({ random }: Scenario, { rules }: QueueModel) {
     [QueueConfig.deadLetterTopic]: rules.deadLetterTopic,
     [QueueConfig.copiesRecords]: "true",
     ...(rules.isDeclared && { [QueueConfig.acquireMode]: "record_limit" }),
+    ...(rules.repeatsAfterCrash === false && { [QueueConfig.repeatsAfterCrash]: "false" }),
     ...(rules.isOrdered && { [QueueConfig.order]: "key" }),
   }).map(([name, value]) => ({ name, value }));
 }

@@ -19,6 +19,7 @@ function* run(scenario: Scenario): Task {
     deadLetterTopic: "dlq.events",
     isOrdered: false,
     isDeclared: scenario.random.pick([false, true]),
+    repeatsAfterCrash: scenario.parameters.noRepeats === 0,
   };
   const queue = new QueueModel(scenario, topic, rules);
   yield* configureGroup(scenario, queue);

@@ -50,6 +50,7 @@ function* run(scenario: Scenario): Task {
     deadLetterTopic,
     isOrdered: random.chance(250),
     isDeclared: true,
+    repeatsAfterCrash: scenario.parameters.noRepeats === 0,
   });
   const limits = {
     concurrency: random.pick([0, 0, 4]),

@@ -1,5 +1,5 @@
 // Delivers the lowest available offsets first, as Kafka's share groups do (KIP-932). It keeps ranges of
-// offsets that are in the same state, and stores no lock.
+// offsets that are in the same state. A save has its locks only if the queue repeats no job (ADR 445).
 //
 // A record in backoff is in `backoffs`, and the ranges treat it as finished. Once it is due, it returns to
 // the ranges as they have room. So their number does not grow with the records in backoff (ADR 235).
@@ -46,6 +46,7 @@ import {
   type Cleared,
   type Delivery,
   Selector,
+  storesLocks,
 } from "../selector.ts";
 import { countUsed } from "../../../../contracts/operations/offset_gaps.ts";
 
@@ -54,6 +55,13 @@ interface Range {
   readonly from: number;
   readonly to: number;
   readonly attempt: Attempt;
+}
+
+/** What one fetch has acquired, and may send only after a save. */
+interface UnsentRanges {
+  readonly ranges: readonly AcquiredRange[];
+  readonly holder: string;
+  readonly until: number;
 }
 
 /** Records that are due return to the ranges in portions of this size. Each can add two runs to a save. */
@@ -86,7 +94,7 @@ export class OffsetSelector extends Selector {
       this.#apply(
         from,
         to,
-        { kind: "acquire", holder, confirmsStarts: false, isInDoubt: true },
+        { kind: "acquire", holder, confirmsStarts: false, isInDoubt: true, isLoaded: true },
         rules,
         now,
       );
@@ -184,6 +192,8 @@ export class OffsetSelector extends Selector {
     const { attempt } = elementAt(this.#ranges, this.#indexOf(offset));
     assert(attempt.kind === "finished", "the ranges have a record in backoff as finished");
     this.#set(offset, offset + 1, transition(attemptOf(entry), event, rules, now));
+    // The stored page would go on counting a job that was only postponed as one that has failed.
+    this.isDirty ||= entry.count === 0;
   }
 
   /**
@@ -201,7 +211,8 @@ export class OffsetSelector extends Selector {
     base = from,
   ): boolean {
     const { holder, confirmsStarts } = delivery;
-    const event = { kind: "acquire", holder, confirmsStarts, isInDoubt: false } as const;
+    const isInDoubt = storesLocks(this.kind, rules);
+    const event = { kind: "acquire", holder, confirmsStarts, isInDoubt } as const;
     for (const range of this.#overlapping(from, to)) {
       const { attempt } = range;
       if (attempt.kind !== "available") continue;
@@ -212,12 +223,46 @@ export class OffsetSelector extends Selector {
       if (length <= 0) return false;
       const lock = transition(attempt, event, rules, now);
       this.#set(first, first + length, lock);
+      this.isDirty ||= isInDoubt;
       addAcquired(acquired, first, first + length, lock);
       delivery.room -= length;
       delivery.count += length;
       if (length < available) return false;
     }
     return delivery.room > 0;
+  }
+
+  /**
+   * For locks that had to be stored first. Returns false if one has ended. After a pause of this node, a
+   * worker could also have too little of it left.
+   */
+  send(locks: UnsentRanges, rules: DeliveryRules, now: number): boolean {
+    const ranges = this.#rangesOf(locks);
+    const count = ranges.reduce((sum, { from, to }) => sum + to - from, 0);
+    const lockedCount = locks.ranges.reduce((sum, r) => sum + r.lastOffset + 1 - r.firstOffset, 0);
+    if (count < lockedCount || locks.until - now < rules.lockMs / 4) return false;
+    for (const { from, to } of ranges) this.#apply(from, to, { kind: "send" }, rules, now);
+    return true;
+  }
+
+  /** Takes back the locks of records that were not sent, unless they have ended. */
+  unlock(locks: UnsentRanges, rules: DeliveryRules, now: number): void {
+    for (const { from, to } of this.#rangesOf(locks))
+      this.#apply(from, to, { kind: "put-back" }, rules, now);
+  }
+
+  /** The offsets that still have these locks. */
+  #rangesOf({ ranges, holder, until }: UnsentRanges): Pick<Range, "from" | "to">[] {
+    const isOwn = ({ attempt: each }: Range): boolean =>
+      each.kind === "acquired" && each.isUnsent && each.holder === holder && each.until === until;
+    return ranges.flatMap(({ firstOffset, lastOffset }) =>
+      this.#overlapping(firstOffset, lastOffset + 1)
+        .filter(isOwn)
+        .map(({ from, to }) => ({
+          from: Math.max(from, firstOffset),
+          to: Math.min(to, lastOffset + 1),
+        })),
+    );
   }
 
   /**
@@ -378,9 +423,9 @@ export class OffsetSelector extends Selector {
       const first = Math.max(from, range.from);
       const end = Math.min(to, range.to);
       const next = transition(range.attempt, event, rules, now);
-      // A lock is stored as the state before it.
-      const isAsStored =
-        next.kind === "acquired" || (next.kind === "available" && event.kind === "put-back");
+      // Apart from `locksOf`, a lock is stored as the state before it.
+      const isPutBack = next.kind === "available" && event.kind === "put-back";
+      const isAsStored = next.kind === "acquired" || (isPutBack && !storesLocks(this.kind, rules));
       this.isDirty ||= !isAsStored;
       if (next.kind === "dead") this.#dead.add(first, end);
       if (next.kind === "backoff") this.#wait(first, end, next, rules);
@@ -458,6 +503,7 @@ function isSame(a: Attempt, b: Attempt): boolean {
     a.wasAbandoned === b.wasAbandoned &&
     a.isIsolated === b.isIsolated &&
     a.isInDoubt === b.isInDoubt &&
+    a.isUnsent === b.isUnsent &&
     a.isProvisional === b.isProvisional
   );
 }

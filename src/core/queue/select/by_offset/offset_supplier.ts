@@ -107,8 +107,10 @@ export class OffsetSupplier implements Supplier {
       canDefer: demand.canDefer,
       skipsAborted: rules.isReadCommitted,
     };
+    // A fetch that relies on the save of its locks has not had the state confirmed.
+    const isCurrent = () => this.#partition.rules.repeatsAfterCrash === rules.repeatsAfterCrash;
     const lock: Offer["lock"] = (delivery, bytesMax, outcome) =>
-      outcome && this.#lock(delivery, bytesMax, outcome, from, range.aborted);
+      outcome && isCurrent() ? this.#lock(delivery, bytesMax, outcome, from, range.aborted) : null;
     return { kind: "offer", count: range.to - from, read: { part, end: range.lastStable }, lock };
   }
 
@@ -153,10 +155,22 @@ export class OffsetSupplier implements Supplier {
     const { ranges } = acquired;
     const own = expansion?.batch ? trimBatch(expansion.batch, ranges, 0, Infinity) : null;
     const isSmaller = own !== null && own.byteLength < first.byteLength;
+    const sent = isSmaller ? own : withoutUnacquired(acquired.records, ranges);
+    if (this.#partition.rules.repeatsAfterCrash) return { records: sent, ranges, unsent: null };
+    // The bytes of the read would not outlive the wait for the save.
+    return { records: new Uint8Array(sent), ranges, unsent: this.#unsent(delivery, ranges) };
+  }
+
+  #unsent({ holder }: Delivery, ranges: Locked["ranges"]): Locked["unsent"] {
+    const { host } = this.#supplies;
+    const partition = this.#partition;
+    const locks = { ranges, holder, until: host.now + partition.rules.lockMs };
     return {
-      records: isSmaller ? own : withoutUnacquired(acquired.records, ranges),
-      ranges,
-      unsent: null,
+      send: () => this.#state.send(locks, partition.rules, host.now),
+      undo: () => {
+        this.#state.unlock(locks, partition.rules, host.now);
+        partition.markChanged();
+      },
     };
   }
 

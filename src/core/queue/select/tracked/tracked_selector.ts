@@ -20,6 +20,7 @@ import {
 } from "../../../../contracts/log/share.ts";
 import { shareLocksMax } from "../../../../limits/limits.ts";
 import {
+  abandonedError,
   type Acquired,
   type Attempt,
   type DeliveryRules,
@@ -29,6 +30,7 @@ import {
   type InBackoff,
   isHeldBy,
   isLastSuspect,
+  notRepeatedError,
   transition,
   undelivered,
 } from "../../attempt.ts";
@@ -656,7 +658,8 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     if (next.kind === "finished")
       this.#endings.add(offset, options, JobState.done, attempt.count, result);
     else if (next.kind === "archiving" || (next.kind === "dead" && attempt.kind !== "archiving")) {
-      const error = event.kind === "abandon" ? Selector.abandonedError : failure;
+      const abandoned = rules.repeatsAfterCrash === false ? notRepeatedError : abandonedError;
+      const error = event.kind === "abandon" ? abandoned : failure;
       this.#endings.add(offset, options, JobState.dead, attempt.count, error);
     } else if (job.isReplaced && (next.kind === "backoff" || next.kind === "available")) {
       if ("scope" in next && next.scope === PostponeScope.queue)
