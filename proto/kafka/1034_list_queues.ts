@@ -23,8 +23,13 @@ export const ListQueues = api("ListQueues", {
   request: {
     /** Selects the groups that have this name or a topic of this name. */
     name: string.nullable(),
-    /** Also return `redrives`, `deadLetterLogs` and `delays`. */
+    /**
+     * Also return `redrives`, `deadLetterLogs` and `delays`. With a name, they cover the group and the topic
+     * of that name, the groups that hold that topic, and the topics that this group holds.
+     */
     includeRelated: bool,
+    /** Look up each queue's oldest job. Without that, no queue has the standstill "no-worker". */
+    includeAges: bool.tag(0),
   },
   response: {
     /** With an error, the groups of some shards are missing. */
@@ -59,6 +64,17 @@ export const ListQueues = api("ListQueues", {
         isCompacted: bool,
         /** The topic has had a delayed record. */
         hasDelays: bool,
+        /** The members that subscribe to the topic, or -1 if only the group's count is known. */
+        memberCount: int32.default(-1).tag(0),
+        hasHttpWorker: bool.tag(1),
+        /** How long the queue has had no worker, as far as its current coordinator knows. */
+        workerIdleMs: int64.tag(2),
+        /** -1 without an unfinished job, or if its age is unknown. */
+        oldestJobAgeMs: int64.default(-1).tag(3),
+        /** The jobs that have died in a row. */
+        deathCount: int64.tag(4),
+        /** "no-worker", "failing", or empty. */
+        standstill: string.tag(5),
         /** The groups that hold the topic, including those that the caller may not describe. */
         holdCount: int32.tag(20),
       }),

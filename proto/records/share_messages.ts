@@ -24,6 +24,8 @@ function table<F extends Fields>(type: number, name: string, fields: F) {
 
 /** `owner` is the client that the stored state is charged to. */
 const stateRequest = { ...fence, group: string, owner: string, stateId: string };
+/** An HTTP worker, which is no member of the group, has just used the partition. */
+const hasHttpWorker = bool.tag(10);
 const response = { request: int64, code: int16 };
 /** Pages of backoffs. One without bytes was removed. */
 const pages = array({ id: int32, bytes });
@@ -39,6 +41,7 @@ export const shareTables = {
     bootId: int64.tag(0),
     /** Fail with REBALANCE_IN_PROGRESS while an earlier leader is online and owes its last save. */
     awaitsLastSave: bool.tag(1),
+    hasHttpWorker,
   }),
   /** Without a state, it only checks that a save would be accepted. */
   "share-save": table(1, "ShareSave", {
@@ -50,6 +53,9 @@ export const shareTables = {
     isLast: bool.tag(1),
     /** As in a load, which may have come before the upgrade was finalized. 0 in a last save. */
     bootId: int64.tag(2),
+    /** With a state: the jobs that workers have accepted since the previous one. */
+    acceptedCount: int32.default(-1).tag(3),
+    hasHttpWorker,
   }),
   /** Only a successful load returns a state. */
   "share-state": table(2, "ShareState", {
@@ -67,7 +73,13 @@ export const shareTables = {
     request: int64,
     group: string,
     /** A partition can name another group. */
-    partitions: array({ topicId: uuid, partition: partitionIndex, group: string.tag(0) }),
+    partitions: array({
+      topicId: uuid,
+      partition: partitionIndex,
+      group: string.tag(0),
+      /** Also find the age of the first job from this offset on. */
+      ageFrom: int64.default(-1).tag(1),
+    }),
   }),
   /** In request order. `end` is the high watermark, or -1 if the partition is not open there. */
   "share-surveyed": table(4, "ShareSurveyed", {
@@ -82,6 +94,8 @@ export const shareTables = {
       /** The acquired records that the log has deleted, and those of them that have failed before. */
       heldCount: int32.tag(3),
       heldRetried: int32.tag(4),
+      /** -1 if there is no such job, or the lookup is slow or has failed. */
+      ageMs: int64.default(-1).tag(5),
     }),
   }),
   /** To the leader of the dead-letter partition in the envelope. */

@@ -116,7 +116,11 @@ async function consumerLagsOf(node: Endpoint, groups: readonly GroupSummary[]) {
 /** Only the coordinator of a share group knows how many records are unfinished. */
 async function queueLagsOf(node: Endpoint, wanted: ReadonlySet<string>): Promise<PendingLag[]> {
   if (wanted.size === 0 || node.newestVersion("ListQueues") < 0) return [];
-  const { groups } = await node.call("ListQueues", { name: null, includeRelated: false });
+  const { groups } = await node.call("ListQueues", {
+    name: null,
+    includeRelated: false,
+    includeAges: false,
+  });
   return groups
     .filter(({ groupId }) => wanted.has(groupId))
     .map(({ groupId: group, partitions }) => ({

@@ -4,7 +4,7 @@
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
 import { partitionIndex } from "../base/ids.ts";
 import type { LagTrend } from "../text/lag_summary.ts";
-import { type Cluster, checkResult, type PartitionId } from "./endpoint.ts";
+import { type Cluster, checkResult, type Endpoint, type PartitionId } from "./endpoint.ts";
 import {
   computeLag,
   computeShareLag,
@@ -25,6 +25,7 @@ import {
   diagnose,
   diagnoseBlockedQueue,
   diagnoseQueue,
+  diagnoseStandstill,
   isBlocked,
   type LagFinding,
   type PartitionFacts,
@@ -32,7 +33,7 @@ import {
 import { PartitionMap } from "./partition_map.ts";
 import { countQueue, describeQueue, type QueueCounts } from "./share_groups.ts";
 import { listTransactions } from "./transactions.ts";
-import { countUsed, noGaps } from "../contracts/operations/offset_gaps.ts";
+import { noGaps } from "../contracts/operations/offset_gaps.ts";
 
 export interface LagReport extends LagTrend {
   /** Null if the lag of any partition is unknown, or the group has no partitions. */
@@ -133,10 +134,10 @@ export async function explainLag(
   });
   const transactionalIds = await findTransactionalIds(cluster, partitions.filter(isBlocked));
   await limits.pause();
-  const retainedLag = totalLag(partitions.map(retainedLagOf));
+  const sampledLag = totalLag(partitions.map(sampledLagOf));
   const history = [
     ...progress.history,
-    ...(retainedLag === null ? [] : [{ ageMs: 0, lag: retainedLag }]),
+    ...(sampledLag === null ? [] : [{ ageMs: 0, lag: sampledLag }]),
   ];
   const throttled = responses.flatMap((response) => response.throttled);
   const facts = { ...progress, group, history, partitions, throttled, transactionalIds };
@@ -172,11 +173,10 @@ async function explainShareLag(
   endsOf: EndsOf,
   limits: LagLimits,
 ): Promise<LagReport> {
-  const {
-    partitions: progress = [],
-    deadLetterProblem = "",
-    isPaused,
-  } = (await cluster.atCoordinator(group.group, (node) => describeQueue(node, group.group))) ?? {};
+  const [described, standstills] = await cluster.atCoordinator(group.group, (node) =>
+    Promise.all([describeQueue(node, group.group), findStandstills(node, group.group)]),
+  );
+  const { partitions: progress = [], deadLetterProblem = "", isPaused } = described ?? {};
   const offsets = startOffsetsOf(progress);
   limits.admit(offsets.length);
   const responses = await describeBacklogs(cluster, offsets, group);
@@ -214,11 +214,19 @@ async function explainShareLag(
     growthRate: 0,
     catchUpSeconds: null,
     history: [],
-    causes: [...waits, ...causes],
+    causes: [...waits, ...causes, ...standstills],
     warnings,
     queue: countQueue(progress),
     partitions,
   };
+}
+
+async function findStandstills(node: Endpoint, group: string): Promise<LagFinding[]> {
+  if (node.newestVersion("ListQueues") < 0) return [];
+  const request = { name: group, includeRelated: false, includeAges: true };
+  const { groups } = await node.call("ListQueues", request);
+  const topics = groups.find(({ groupId }) => groupId === group)?.topics ?? [];
+  return topics.flatMap((topic) => diagnoseStandstill(group, topic));
 }
 
 function oldestOf(ages: readonly (number | null)[]): number | null {
@@ -231,11 +239,9 @@ function secondsOf({ lag, backlog }: Pick<PartitionFacts, "lag" | "backlog">): n
   return lag === null || ageMs < 0 ? null : Math.round(ageMs / 1000);
 }
 
-/** Like the coordinator's samples, this counts only retained records after a committed offset. */
-function retainedLagOf({ offset, lag, backlog }: PartitionFacts): { lag: number | null } {
-  if (offset === null) return { lag: 0 };
-  if (backlog === undefined) return { lag: null };
-  return { lag: Math.min(lag ?? 0, countUsed(backlog.gaps, backlog.start, backlog.end)) };
+/** Like the coordinator's samples, this counts only the partitions with a committed offset. */
+function sampledLagOf({ offset, lag }: PartitionFacts): { lag: number | null } {
+  return { lag: offset === null ? 0 : lag };
 }
 
 /** Returns null unless all nodes have the API. */

@@ -2,6 +2,7 @@
 
 import type { DescribeProgressResponse } from "../../proto/kafka/1020_describe_progress.ts";
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
+import type { ListQueuesResponse } from "../../proto/kafka/1034_list_queues.ts";
 import { elementAt } from "../base/arrays.ts";
 import { firstSoloRun, parseCrashMark } from "../contracts/log/crash_mark.ts";
 import {
@@ -13,6 +14,7 @@ import type { PartitionProgress } from "../contracts/operations/recent_activity.
 import { resetCommand, shellWord } from "../text/group_commands.ts";
 import { formatRate, type LagTrend } from "../text/lag_summary.ts";
 import { formatPartitionIds } from "../text/partitions.ts";
+import { explainStandstill, standstills } from "../text/queue_standstill.ts";
 import { count, roughDuration } from "../text/units.ts";
 import { keyOf, type PartitionId } from "./endpoint.ts";
 import type { GroupDescription, GroupLag, GroupMember } from "./groups.ts";
@@ -37,6 +39,8 @@ export const lagFindingCodes = [
   "dead-letters-failing",
   "queue-full",
   "queue-paused",
+  "queue-no-worker",
+  "queue-failing",
 ] as const;
 
 export interface LagFinding {
@@ -153,8 +157,10 @@ function trendOf({ history, partitions }: GroupFacts): LagTrend {
     return { trend: null, ...constant };
   // A new group often reads one partition after another, and has no offset for the rest.
   const unstarted = partitions.filter(({ lag }) => lag === null);
+  // The records that were deleted unread count as lag until the group commits an offset after them.
+  const isBehindStart = partitions.some((each) => deletedCount(each) > 0);
   if (!partitions.some(hasUnread))
-    return { trend: unstarted.length === 0 ? "caught-up" : null, ...constant };
+    return { trend: unstarted.length === 0 && !isBehindStart ? "caught-up" : null, ...constant };
   // The other partitions advance between two crashes, but the group will not catch up.
   if (history.length < 4 || partitions.some(crashesOf)) return { trend: null, ...constant };
   const commitIntervalMs = max(partitions, ({ progress }) => progress?.commitIntervalMs);
@@ -542,6 +548,18 @@ export async function diagnose(
     warnings = warnings.concat(apply(rule, wanted, facts));
   }
   return { ...trend, causes, warnings };
+}
+
+/** The group's coordinator has decided whether the queue stands still. */
+export function diagnoseStandstill(
+  group: string,
+  topic: ListQueuesResponse["groups"][number]["topics"][number],
+): LagFinding[] {
+  const standstill = standstills.find((each) => each === topic.standstill);
+  if (standstill === undefined) return [];
+  const { reason, remedy } = explainStandstill(standstill, { topic: topic.name, group }, topic);
+  const code = `queue-${standstill}` as const;
+  return [{ code, reason: `queue ${topic.name} ${reason}`, remedy, partitions: [] }];
 }
 
 /** An unusable dead-letter topic is a warning, and becomes a cause once dead letters wait for it. */

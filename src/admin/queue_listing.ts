@@ -5,7 +5,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import type { QueueStatus } from "../text/queue_summary.ts";
 import { countDeadJobs } from "./dead_job_counts.ts";
 import type { Cluster, Endpoint } from "./endpoint.ts";
-import { diagnoseQueue } from "./lag_rules.ts";
+import { diagnoseQueue, diagnoseStandstill } from "./lag_rules.ts";
 import { PartitionMap } from "./partition_map.ts";
 import { type DeclaredQueue, jobSettingsOf } from "./queues.ts";
 import { countQueue } from "./share_groups.ts";
@@ -13,8 +13,9 @@ import { countQueue } from "./share_groups.ts";
 /** A group that reads several topics has one summary for each. A count is null while its leader is unavailable. */
 export interface QueueSummary extends DeclaredQueue {
   readonly status: QueueStatus;
-  /** Why the queue is unavailable or blocked. */
+  /** Why the queue is unavailable, is blocked or stands still, and what to do about it. */
   readonly problem: string | null;
+  readonly remedy: string | null;
   /** How the queue got its hold. */
   readonly hold: "declared" | "first-use" | null;
   /** The age, and the size of a partition, beyond which retention deletes unfinished jobs. Null for no limit. */
@@ -23,10 +24,17 @@ export interface QueueSummary extends DeclaredQueue {
   readonly isCompacted: boolean;
   /** The workers that are members of the group, which HTTP workers are not. */
   readonly members: number;
+  /** An HTTP worker has made a request within about the last minute. */
+  readonly hasHttpWorker: boolean;
+  /** How long the queue has had no worker of any kind. It starts again after a failover of the coordinator. */
+  readonly workerIdleMs: number;
+  /** By the timestamp of the oldest unfinished job. Null without such a job, or if its age is unknown. */
+  readonly oldestJobAgeMs: number | null;
   /** Jobs that wait for a worker, for a retry, or for an earlier job of their key. */
   readonly waiting: number | null;
   /** Jobs that are not due yet. A schedule counts as one. */
   readonly delayed: number | null;
+  /** Jobs that workers hold, including those that they have prefetched and not started. */
   readonly running: number;
   /** Of the waiting and running jobs, those that have failed at least once. */
   readonly retrying: number;
@@ -45,12 +53,16 @@ export interface QueueListing {
 
 type Listed = ListQueuesResponse["groups"][number];
 
-/** Lists the queues that the caller may describe, or only those whose topic or group has this name. */
+/**
+ * Lists the queues that the caller may describe, or only those whose topic or group has this name. Without
+ * `includeAges` the leaders read no log, but no queue has an age or the status `no-worker`.
+ */
 export async function listQueues(
   cluster: Cluster,
   name: string | null = null,
+  includeAges = true,
 ): Promise<QueueListing> {
-  const { groups, logs, redrives, delays, isComplete } = await collect(cluster, name);
+  const { groups, logs, redrives, delays, isComplete } = await collect(cluster, name, includeAges);
   const listed = [...groups.values()].flatMap((group) =>
     group.topics
       .filter((topic) => name === null || name === group.groupId || name === topic.name)
@@ -81,14 +93,22 @@ export async function countDeadLetters(
   return count === null ? null : { topic: group.deadLetterTopic, count };
 }
 
-async function collect(cluster: Pick<Cluster, "eachNode">, name: string | null) {
-  const responses = await cluster.eachNode(async (node) => {
-    if (node.newestVersion("ListQueues") < 0) throw needsUpgrade(node);
-    return node.call("ListQueues", { name, includeRelated: true });
-  });
-  const servedCount = responses.reduce((sum, each) => sum + each.servedShardCount, 0);
-  const isComplete =
-    responses.length > 0 && responses.every(({ shardCount }) => shardCount <= servedCount);
+async function collect(
+  cluster: Pick<Cluster, "eachNode">,
+  name: string | null,
+  includeAges = false,
+) {
+  const request = (each: string | null, ages: boolean) =>
+    cluster.eachNode(async (node) => {
+      if (node.newestVersion("ListQueues") < 0) throw needsUpgrade(node);
+      return node.call("ListQueues", { name: each, includeRelated: true, includeAges: ages });
+    });
+  const first = await request(name, includeAges);
+  const listed = first.flatMap((each) => each.groups);
+  const others = name === null ? [] : unrelatedNames(listed, name);
+  const rounds = [first, ...(await Promise.all(others.map((each) => request(each, false))))];
+  const isComplete = rounds.every(coversAllShards);
+  const responses = rounds.flat();
   const logs = PartitionMap.of(responses.flatMap((each) => each.deadLetterLogs));
   const redrives = Map.groupBy(
     responses.flatMap((each) => each.redrives),
@@ -98,10 +118,25 @@ async function collect(cluster: Pick<Cluster, "eachNode">, name: string | null) 
     responses.flatMap((each) => each.delays.map(({ topic, count }) => [topic, count] as const)),
   );
   // Two nodes can report a group whose coordinator is moving.
-  const groups = new Map(
-    responses.flatMap((each) => each.groups.map((group) => [group.groupId, group] as const)),
-  );
+  const groups = new Map(listed.map((group) => [group.groupId, group]));
   return { groups, logs, redrives, delays, isComplete };
+}
+
+/** Without a hold, only the coordinator knows which group and topic belong together. */
+function unrelatedNames(groups: readonly Listed[], name: string): string[] {
+  const names = groups.flatMap(({ groupId, topics }) =>
+    topics.flatMap((topic) => {
+      if (topic.hold !== "" || topic.name === groupId) return [];
+      if (topic.name === name) return [groupId];
+      return groupId === name && topic.hasDelays ? [topic.name] : [];
+    }),
+  );
+  return [...new Set(names)];
+}
+
+function coversAllShards(responses: readonly ListQueuesResponse[]): boolean {
+  const servedCount = responses.reduce((sum, each) => sum + each.servedShardCount, 0);
+  return responses.length > 0 && responses.every(({ shardCount }) => shardCount <= servedCount);
 }
 
 function needsUpgrade(node: Endpoint): Error {
@@ -122,10 +157,17 @@ function summarize(
   const { waiting, inFlight: running, retried: retrying, deleted } = countQueue(progress);
   const offline = progress.filter(({ lag }) => lag < 0).map(({ partition }) => partition);
   const [cause] = diagnoseQueue(groupId, progress, group.deadLetterProblem).causes;
+  const outage = {
+    reason: `the leader of ${topic.name}/${offline.join(",")} does not respond`,
+    remedy: "check the nodes: pyralog health",
+  };
+  const problem = offline.length > 0 ? outage : (cause ?? diagnoseStandstill(groupId, topic)[0]);
   const conditions: readonly (readonly [QueueStatus, boolean])[] = [
     ["unavailable", waiting === null],
     ["paused", group.isPaused],
     ["blocked", cause !== undefined],
+    ["no-worker", topic.standstill === "no-worker"],
+    ["failing", topic.standstill === "failing"],
     ["dead-jobs", (dead ?? countQueue(progress).dead) > 0],
     ["deleted-jobs", deleted > 0],
     ["retrying", retrying > 0],
@@ -138,10 +180,8 @@ function summarize(
     group: groupId,
     partitions: topic.partitionCount,
     status: conditions.find(([, applies]) => applies)?.[0] ?? "idle",
-    problem:
-      offline.length > 0
-        ? `the leader of ${topic.name}/${offline.join(",")} does not respond; check "pyralog health"`
-        : (cause?.reason ?? null),
+    problem: problem?.reason ?? null,
+    remedy: problem?.remedy ?? null,
     orderBy: group.isOrdered ? "key" : "none",
     attempts,
     backoffMs,
@@ -152,7 +192,10 @@ function summarize(
     ...jobSettingsOf(group),
     hold,
     holdsJobs: hold !== null,
-    members: group.memberCount,
+    members: topic.memberCount < 0 ? group.memberCount : topic.memberCount,
+    hasHttpWorker: topic.hasHttpWorker,
+    workerIdleMs: topic.workerIdleMs,
+    oldestJobAgeMs: topic.oldestJobAgeMs < 0 || waiting === null ? null : topic.oldestJobAgeMs,
     retentionMs: topic.retentionMs < 0 ? null : topic.retentionMs,
     retentionBytes: topic.retentionBytes < 0 ? null : topic.retentionBytes,
     waiting,

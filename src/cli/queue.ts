@@ -3,8 +3,8 @@
 import { type Admin, type DeclaredQueue, KafkaError, type QueueSummary } from "../client/client.ts";
 import { formatLimits } from "../text/job_summary.ts";
 import { plural } from "../text/plural.ts";
-import { formatBackoff, formatKeeping } from "../text/queue_summary.ts";
-import { rateExamples, rateOf } from "../text/units.ts";
+import { formatBackoff, formatKeeping, formatWorkers } from "../text/queue_summary.ts";
+import { rateExamples, rateOf, roughDuration } from "../text/units.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { parseCount, parseDuration, parsePair } from "./format.ts";
@@ -119,6 +119,10 @@ function settingRows(queue: DeclaredQueue) {
   ] as const;
 }
 
+function formatOldest({ oldestJobAgeMs }: QueueSummary): string {
+  return oldestJobAgeMs === null ? "-" : roughDuration(oldestJobAgeMs);
+}
+
 export async function list(target: Target, format: Format): Promise<void> {
   await withClient(target, async ({ admin }) => {
     const { queues, isComplete } = await admin.queues.list();
@@ -132,6 +136,8 @@ export async function list(target: Target, format: Format): Promise<void> {
       { header: "RETRYING", value: ({ retrying }) => retrying },
       { header: "DEAD", value: ({ dead }) => dead ?? "-" },
       { header: "HOLD", value: ({ hold }) => hold ?? "none" },
+      { header: "WORKERS", value: formatWorkers, wide: true },
+      { header: "OLDEST", value: formatOldest, wide: true },
       { header: "DELETED", value: ({ deleted }) => deleted, wide: true },
       { header: "ORDER", value: ({ orderBy }) => orderBy, wide: true },
       { header: "ATTEMPTS", value: ({ attempts }) => attempts, wide: true },
@@ -175,9 +181,12 @@ export async function describe(
       ...settingRows(queue),
       ["Unfinished jobs", formatKeeping(queue)],
       ["Status", queue.problem === null ? queue.status : `${queue.status}: ${queue.problem}`],
+      ...(queue.remedy === null ? [] : ([["Next", queue.remedy]] as const)),
+      ["Workers", formatWorkers(queue)],
+      ["Oldest job", formatOldest(queue)],
       ["Waiting", jobs(queue.waiting)],
       ["Delayed", jobs(queue.delayed)],
-      ["Running", queue.running],
+      ["Running", queue.running === 0 ? 0 : `${queue.running}, including prefetched jobs`],
       ["Retrying", queue.retrying],
       ["Dead", jobs(queue.dead)],
       ["Deleted", queue.deleted],

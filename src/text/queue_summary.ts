@@ -4,8 +4,8 @@ import { roughDuration } from "./units.ts";
 
 /** A queue has the first status that applies. */
 export const queueStatuses = [
-  ...(["unavailable", "paused", "blocked", "dead-jobs", "deleted-jobs"] as const),
-  ...(["retrying", "running", "waiting", "idle"] as const),
+  ...(["unavailable", "paused", "blocked", "no-worker", "failing"] as const),
+  ...(["dead-jobs", "deleted-jobs", "retrying", "running", "waiting", "idle"] as const),
 ] as const;
 export type QueueStatus = (typeof queueStatuses)[number];
 
@@ -13,6 +13,8 @@ export const queueStatusLabels: Readonly<Record<QueueStatus, string>> = {
   unavailable: "Unavailable",
   paused: "Paused",
   blocked: "Blocked",
+  "no-worker": "No worker",
+  failing: "All jobs die",
   "dead-jobs": "Has dead jobs",
   "deleted-jobs": "Jobs were deleted",
   retrying: "Retrying",
@@ -20,6 +22,22 @@ export const queueStatusLabels: Readonly<Record<QueueStatus, string>> = {
   waiting: "Jobs waiting",
   idle: "Idle",
 };
+
+export const runningNote =
+  "Running includes the jobs that a worker has prefetched and not started yet.";
+
+interface Workers {
+  readonly members: number;
+  readonly hasHttpWorker: boolean;
+  readonly workerIdleMs: number;
+}
+
+/** HTTP workers cannot be counted. */
+export function formatWorkers({ members, hasHttpWorker, workerIdleMs }: Workers): string {
+  if (hasHttpWorker) return members > 0 ? `${members} and HTTP` : "HTTP";
+  if (members > 0) return `${members}`;
+  return workerIdleMs < 60_000 ? "none" : `none for ${roughDuration(workerIdleMs)}`;
+}
 
 export function formatBackoff(queue: Record<"backoffMs" | "maxBackoffMs", number>): string {
   if (queue.backoffMs === 0) return "none";

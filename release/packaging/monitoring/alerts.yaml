@@ -156,8 +156,25 @@ groups:
         annotations:
           summary: "the oldest unfinished job of share group {{ $labels.group }} in {{ $labels.topic }} is {{ $value | humanizeDuration }} old"
           runbook: docs/operations/runbook.md#pyralogjobsold
+      - alert: PyralogQueueNoWorker
+        expr: max by (namespace, job, group, topic) (pyralog_share_group_standstill{cause="no-worker"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the jobs of queue {{ $labels.group }} in {{ $labels.topic }} wait without a worker"
+          runbook: docs/operations/runbook.md#pyralogqueuenoworker
+      - alert: PyralogQueueFailing
+        expr: max by (namespace, job, group, topic) (pyralog_share_group_standstill{cause="failing"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "all recent jobs of queue {{ $labels.group }} in {{ $labels.topic }} have died"
+          runbook: docs/operations/runbook.md#pyralogqueuefailing
       - alert: PyralogQueueStalled
-        expr: max by (namespace, job, group, topic) (min_over_time(pyralog_share_group_lag[10m])) > 0 unless max by (namespace, job, group, topic) (changes(pyralog_share_finished_offsets[10m])) > 0
+        expr: >-
+          max by (namespace, job, group, topic) (min_over_time(pyralog_share_group_lag[10m])) > 0
+          unless max by (namespace, job, group, topic) (changes(pyralog_share_finished_jobs_total[10m])) > 0
+          unless on (namespace, job, group, topic) pyralog_share_group_limited
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -214,6 +231,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions"
           runbook: docs/operations/runbook.md#pyralogcompactionfailing
+      - alert: PyralogKeyIndexFailing
+        expr: pyralog_key_index_failing_partitions > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot index the keys of {{ $value }} partitions"
+          runbook: docs/operations/runbook.md#pyralogkeyindexfailing
       - alert: PyralogBucketFailing
         expr: pyralog_remote_failing == 1
         for: 15m

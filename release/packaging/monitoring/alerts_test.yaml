@@ -227,16 +227,41 @@ tests:
     input_series:
       - series: 'pyralog_share_group_lag{job="a",instance="n",group="g",topic="t"}'
         values: 7x120
-      - series: 'pyralog_share_finished_offsets{job="a",instance="n",group="g",topic="t"}'
+      - series: 'pyralog_share_finished_jobs_total{job="a",instance="n",group="g",topic="t"}'
         values: 0+1x30 30x90
       # A queue of the same name in another namespace keeps working.
-      - series: 'pyralog_share_finished_offsets{namespace="staging",job="a",instance="m",group="g",topic="t"}'
+      - series: 'pyralog_share_finished_jobs_total{namespace="staging",job="a",instance="m",group="g",topic="t"}'
         values: 0+1x120
+      # Skipped duplicates are no progress.
+      - series: 'pyralog_share_finished_offsets{job="a",instance="n",group="g",topic="t"}'
+        values: 0+1x120
+      # A paused queue has not stalled.
+      - series: 'pyralog_share_group_lag{job="a",instance="n",group="p",topic="t"}'
+        values: 7x120
+      - series: 'pyralog_share_group_limited{job="a",instance="n",group="p",topic="t",cause="paused"}'
+        values: 1x120
     promql_expr_test:
       - { expr: ALERTS, eval_time: 29m }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 115m
         exp_samples: [{ labels: '{alertname="PyralogQueueStalled"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_share_group_standstill{job="a",instance="n",group="g",topic="t",cause="no-worker"}'
+        values: _x10 1 1 stale _x17 1x90
+      - series: 'pyralog_share_group_standstill{job="a",instance="n",group="h",topic="t",cause="failing"}'
+        values: _x30 1x90
+      - series: 'pyralog_key_index_failing_partitions{job="a",instance="n"}'
+        values: 0x30 2x90
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 16m }
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{alertname="PyralogQueueNoWorker"}', value: 1 }
+          - { labels: '{alertname="PyralogQueueFailing"}', value: 1 }
+          - { labels: '{alertname="PyralogKeyIndexFailing"}', value: 1 }
   - interval: 1m
     input_series:
       - series: 'pyralog_delayed_lateness_seconds{job="a",instance="n",topic="t"}'

@@ -61,7 +61,12 @@ export class Queues {
    */
   async describe(name: string): Promise<readonly admin.QueueSummary[]> {
     checkArgument("queues.describe", "name", name, groupName);
-    const { queues } = await admin.listQueues(this.#network, name);
+    return this.find(name, true);
+  }
+
+  /** @internal */
+  async find(name: string, includeAges: boolean): Promise<readonly admin.QueueSummary[]> {
+    const { queues } = await admin.listQueues(this.#network, name, includeAges);
     if (queues.length === 0)
       await this.#network.atCoordinator(name, (node) => admin.requireQueue(node, name));
     return queues;

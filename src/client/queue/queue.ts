@@ -467,12 +467,13 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   }
 
   /**
-   * Counts the jobs by state. `waiting` and `running` include the retrying jobs.
+   * Counts the jobs by state. `waiting` and `running` include the retrying jobs, and `running` includes the
+   * jobs that workers have prefetched.
    * @example
    * const { waiting, dead } = await emails.counts();
    */
   async counts(): Promise<JobCounts> {
-    const all = await this.host.admin.queues.describe(this.group);
+    const all = await this.host.admin.queues.find(this.group, false);
     const found = all.find(({ topic, group }) => topic === this.name && group === this.group);
     if (found === undefined)
       throw new UsageError(`counts: queue ${this.name} does not exist; call declare() first`);

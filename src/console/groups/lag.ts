@@ -23,6 +23,8 @@ export const findingTitles: Readonly<Record<Code, string>> = {
   "dead-letters-failing": "Dead letters failing",
   "queue-full": "Too many jobs waiting for a retry",
   "queue-paused": "Paused",
+  "queue-no-worker": "No worker",
+  "queue-failing": "All jobs die",
 };
 
 export function behind(seconds: number | null | undefined): string {

@@ -10,6 +10,8 @@ export const statusTones: Readonly<Record<Queue["status"], Tone>> = {
   unavailable: "bad",
   paused: "warn",
   blocked: "bad",
+  "no-worker": "bad",
+  failing: "bad",
   "dead-jobs": "warn",
   "deleted-jobs": "warn",
   retrying: "warn",

@@ -39,6 +39,7 @@ export const QueueConfig = {
   allowsCompaction: "pyralog.share.allow.compaction",
   paused: "pyralog.share.paused",
   repeatsAfterCrash: "pyralog.share.repeat.after.crash",
+  unattendedMs: "pyralog.share.unattended.ms",
   /** The five configs after this one need it. */
   tracksJobs: "pyralog.share.track.jobs",
   fairBy: "pyralog.share.fair.by",

@@ -69,6 +69,11 @@ export class TopicCounts {
     return increases;
   }
 
+  /** Counters of all topics used since startup. */
+  all(): ReadonlyMap<Topic, Readonly<Counts>> {
+    return this.#counts;
+  }
+
   /** Counters of the topics used since startup, up to `topicMetricsMax`. */
   *entries(): Generator<readonly [topic: string, counts: Readonly<Counts>]> {
     let left = topicMetricsMax;

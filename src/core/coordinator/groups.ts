@@ -81,6 +81,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     this.#nextResumeAt = now + resumeIntervalMs;
     for (const [group, { until }] of this.#configured)
       if (now >= until) this.#configured.delete(group);
+    for (const { shares } of this.loadedShards) shares.loadedAt ??= now;
     const shards = [...this.loadedShards].filter(({ shares }) => shares.hasArchiving);
     for (const shard of shards)
       this.#resumeDeadLetters(shard, Math.ceil(resumesMax / shards.length));
@@ -177,9 +178,13 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
         const isLast = message.kind === "share-save" && message.isLast;
         if (!isLast && (!shares.hasArchiving || !shares.isArchiving(key)))
           this.recordUse(shares, operation, group);
-        return message.kind === "share-load"
-          ? planLoad(shares, operation, key, message, isRunning)
-          : planSave(shares, operation, key, message);
+        const result =
+          message.kind === "share-load"
+            ? planLoad(shares, operation, key, message, isRunning)
+            : planSave(shares, operation, key, message, image.offsetGapsOf(slot));
+        const activity = message.hasHttpWorker && shares.byId.get(group)?.activityOf(topicId);
+        if (activity) activity.httpWorkerSeenAt = operation.now;
+        return result;
       },
       (code, result) => {
         this.#shareRequests.delete(id);

@@ -11,13 +11,17 @@ import {
   slot as slotOf,
   type TopicId,
 } from "../../base/ids.ts";
+import { run, type Steps, waitFor } from "../../base/steps.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import { countRecords, type StoredState } from "../../contracts/log/share.ts";
+import { nodeOwner } from "../../limits/memory_plan.ts";
 import type { Shard } from "../coordinator/coordinator.ts";
 import { countdown, shareEnvelope } from "../coordinator/groups.ts";
+import type { ClusterImage, Topic } from "../metadata/metadata.ts";
 import { isOnline } from "../partition/partition.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import { resume } from "./leader_commands.ts";
+import type { OldestJobs } from "./oldest_jobs.ts";
 import type { JobLock } from "./select/selector.ts";
 import { storedLocksOf } from "./select/stored_locks.ts";
 import type { LoadedPartitions } from "./store/loaded_partitions.ts";
@@ -39,6 +43,8 @@ export interface PartitionProgress {
   readonly deleted: number;
   readonly deadLetterFailure: string;
   readonly isFull: boolean;
+  /** Of the oldest unfinished job, or -1. A survey finds it only on request. */
+  readonly ageMs: number;
 }
 
 type Stored = {
@@ -52,6 +58,8 @@ type Stored = {
 };
 type Surveyed = ShareMessage<"share-surveyed">["partitions"][number];
 
+/** Bounds the work of one step, and the size of a request to a leader. */
+const surveyPartitionsMax = 2000;
 const surveyResendMs = 500;
 const surveyTimeoutMs = 2000;
 const unknown: Surveyed = {
@@ -62,6 +70,7 @@ const unknown: Surveyed = {
   isUnloaded: false,
   heldCount: 0,
   heldRetried: 0,
+  ageMs: -1,
 };
 
 /** `locks` are those whose records the log has deleted. */
@@ -71,7 +80,7 @@ function countHeld(locks: readonly JobLock[]) {
 
 /**
  * Calls `done` with a coordinator error, or with NONE and null if this is not a share group. Returns the
- * number of partitions to survey, or 0 if the coordinator is still loading. See `storedPartitions` for
+ * number of partitions to survey, or 0 if the coordinator is still loading. See `queueTopicsOf` for
  * `heldTopics`.
  */
 export function describeProgress(
@@ -85,64 +94,108 @@ export function describeProgress(
   host.groups.execute(
     group,
     (shard) => {
-      const stored = storedPartitions(host, shard, group, heldTopics);
-      count = stored?.length ?? 0;
+      if (!shard.shares.byId.has(group)) return null;
+      const stored = queuePartitions(host, shard, group, heldTopics);
+      count = stored.length;
       return stored;
     },
     (code, stored) => {
       if (stored === null) return done(code, null);
-      survey(host, stored, (byGroup) => done(code, byGroup.get(group) ?? []));
+      survey(host, stored, false, (byGroup) => done(code, byGroup.get(group) ?? []));
     },
     call,
   );
   return count;
 }
 
+type States = ReadonlyMap<PartitionIndex, StoredState>;
+
+/** The partitions of one topic that count for a group. */
+export interface QueueTopic {
+  readonly size: number;
+  states(): States;
+}
+
 /**
- * Returns null if this is not a share group. With `heldTopics`, a group that starts at the oldest record
- * counts a partition that no worker has read from its log start. That applies to those topics, and to a
- * topic that the group only has been declared for.
+ * Returns the topics of a group with these stored states. With `heldTopics`, a group that starts at the
+ * oldest record counts a partition that no worker has read from its log start. That applies to those topics,
+ * and to a topic that the group only has been declared for.
  */
-export function storedPartitions(
+export function queueTopicsOf(
+  image: ClusterImage,
+  group: string,
+  stored: ReadonlyMap<TopicId, States> | undefined,
+  heldTopics: readonly string[] | null,
+): Map<Topic, QueueTopic> {
+  const isUnread = ({ startOffset }: StoredState): boolean => startOffset < 0;
+  const countsUnread =
+    heldTopics !== null && image.configs.shareRules(group).offsetReset === "earliest";
+  const allOf = (topic: Topic): QueueTopic => ({
+    size: topic.slots.length,
+    states: () =>
+      new Map(
+        Array.from(topic.slots, (each, i) => {
+          const state = stored?.get(topic.id)?.get(partitionIndex(i));
+          const startOffset = image.logStartOf(slotOf(each));
+          const isStarted = state !== undefined && !isUnread(state);
+          return [partitionIndex(i), isStarted ? state : { ...unread, startOffset }] as const;
+        }),
+      ),
+  });
+  const topics = new Map<Topic, QueueTopic>();
+  for (const [id, states] of stored ?? []) {
+    const topic = image.topicById(id);
+    if (topic === undefined) continue;
+    const isNew = countsUnread && states.values().every(isUnread);
+    topics.set(topic, isNew ? allOf(topic) : { size: states.size, states: () => states });
+  }
+  for (const name of countsUnread ? heldTopics : []) {
+    const topic = image.topicByName(name);
+    if (topic !== undefined) topics.set(topic, allOf(topic));
+  }
+  return topics;
+}
+
+/** The partitions of `queueTopicsOf`, for a survey. The group need not exist. */
+export function queuePartitions(
   { image }: ShareHost,
-  shard: Shard,
+  shard: Shard | null,
   group: string,
   heldTopics: readonly string[] | null,
-): Stored[] | null {
-  const topics = shard.shares.byId.get(group)?.partitions;
-  if (topics === undefined) return null;
-  const all = new Map<TopicId, ReadonlyMap<PartitionIndex, StoredState>>(topics);
-  const isUnread = ({ startOffset }: StoredState): boolean => startOffset < 0;
-  const queueTopics =
-    heldTopics === null || image.configs.shareRules(group).offsetReset !== "earliest"
-      ? []
-      : [
-          ...heldTopics.map((name) => image.topicByName(name)),
-          ...Array.from(all, ([id, states]) =>
-            states.values().every(isUnread) ? image.topicById(id) : undefined,
-          ),
-        ];
-  for (const topic of queueTopics.filter((each) => each !== undefined)) {
-    const states = Array.from(topic.slots, (each, i) => {
-      const state = topics.get(topic.id)?.get(partitionIndex(i));
-      const startOffset = image.logStartOf(slotOf(each));
-      const isStarted = state !== undefined && !isUnread(state);
-      return [partitionIndex(i), isStarted ? state : { ...unread, startOffset }] as const;
-    });
-    all.set(topic.id, new Map(states));
-  }
-  const owner = shard.ownerOf(group);
-  return [...all].flatMap(([topicId, partitions]) =>
-    Array.from(partitions, ([partition, state]) => {
+): Stored[] {
+  const topics = queueTopicsOf(image, group, shard?.shares.byId.get(group)?.partitions, heldTopics);
+  const owner = shard?.ownerOf(group) ?? nodeOwner;
+  return [...topics].flatMap(([{ id: topicId }, each]) =>
+    Array.from(each.states(), ([partition, state]) => {
       return { group, owner, topicId, partition, stateOf: () => state };
     }),
   );
 }
 
+/** Surveys many groups, a portion at a time. `stored` has the partitions of each group. */
+export function* surveyAll(
+  host: ShareHost,
+  stored: readonly (readonly Stored[])[],
+  findsAges: boolean,
+): Steps<Map<string, PartitionProgress[]>> {
+  const progress = new Map<string, PartitionProgress[]>();
+  for (let at = 0; at < stored.length;) {
+    const portion: Stored[] = [];
+    for (; at < stored.length && portion.length < surveyPartitionsMax; at += 1)
+      for (const partition of elementAt(stored, at)) portion.push(partition);
+    const surveyed = yield* waitFor<ReadonlyMap<string, PartitionProgress[]>>((done) =>
+      survey(host, portion, findsAges, done),
+    );
+    for (const [group, partitions] of surveyed) progress.set(group, partitions);
+  }
+  return progress;
+}
+
 /** Sends one request to each leader, for all groups. The result has each group's partitions in order. */
-export function survey(
+function survey(
   host: ShareHost,
   stored: readonly Stored[],
+  findsAges: boolean,
   done: (byGroup: ReadonlyMap<string, PartitionProgress[]>) => void,
 ): void {
   const { image, partitions } = host;
@@ -171,9 +224,9 @@ export function survey(
         const { topicId, topic, partition, epoch, stateOf, logStart, gaps } = each;
         if (hasDeletedJobs(stateOf(), logStart)) resume(host, each.group, each.owner, each.slot);
         const found = withStoredLocks(host, each, surveyed[i] ?? unknown);
-        const { end, inFlight, deadLetterFailure, isFull } = found;
+        const { end, inFlight, deadLetterFailure, isFull, ageMs } = found;
         const held = { count: found.heldCount, retried: found.heldRetried };
-        const atLeader = { inFlight, deadLetterFailure, isFull };
+        const atLeader = { inFlight, deadLetterFailure, isFull, ageMs };
         const counts = { ...countRecords(stateOf(), logStart, end, gaps, held), ...atLeader };
         const own = results.getOrInsertComputed(each.group, () => []);
         own.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
@@ -189,10 +242,15 @@ export function survey(
       resendMs: surveyResendMs,
       timeoutMs: surveyTimeoutMs,
       send: () => {
-        const named = led.map((each) => ({
-          ...each,
-          group: each.group === group ? "" : each.group,
-        }));
+        const named = led.map((each) => {
+          const start = findsAges ? each.stateOf().startOffset : -1;
+          return {
+            topicId: each.topicId,
+            partition: each.partition,
+            group: each.group === group ? "" : each.group,
+            ageFrom: start < 0 ? -1 : Math.max(start, each.logStart),
+          };
+        });
         const message = { request: request.id, group, partitions: named };
         partitions.peers.send(leader, shareEnvelope(slot, { kind: "share-survey", ...message }));
         request.watch(leader);
@@ -228,11 +286,16 @@ function withStoredLocks(
   return { ...surveyed, inFlight: locks.length, ...held };
 }
 
+interface Leader {
+  readonly loaded: LoadedPartitions;
+  readonly deadLetters: DeadLetters;
+  readonly oldestJobs: OldestJobs;
+}
+
 /** The leader's side of the survey. */
 export function onSurvey(
   { image, partitions }: ShareHost,
-  loaded: LoadedPartitions,
-  { failures }: DeadLetters,
+  { loaded, deadLetters: { failures }, oldestJobs }: Leader,
   from: NodeId,
   envelope: Slot,
   { group, request, partitions: requested }: ShareMessage<"share-survey">,
@@ -240,7 +303,8 @@ export function onSurvey(
   const slots = requested.map(({ topicId, partition }) =>
     image.topicById(topicId)?.slotOf(partition),
   );
-  const onOpened = countdown(slots.length, () => {
+  const positionOf = (slot: Slot, i: number) => ({ slot, from: elementAt(requested, i).ageFrom });
+  const respond = (): void => {
     const surveyed = slots.map((slot, i) => {
       if (slot === undefined || !partitions.isOpen(slot)) return unknown;
       const found = loaded.find(elementAt(requested, i).group || group, slot);
@@ -249,10 +313,16 @@ export function onSurvey(
       const isFull = found?.state?.isFull(found.rules) ?? false;
       const held = countHeld(found?.state?.locksBelow(image.logStartOf(slot)) ?? []);
       const end = partitions.highWatermarkOf(slot);
-      return { end, inFlight, deadLetterFailure, isFull, isUnloaded: !found?.state, ...held };
+      const ageMs = oldestJobs.ageOf(positionOf(slot, i));
+      const isUnloaded = !found?.state;
+      return { end, inFlight, deadLetterFailure, isFull, isUnloaded, ageMs, ...held };
     });
     const response = { kind: "share-surveyed", request, partitions: surveyed } as const;
     partitions.peers.send(from, shareEnvelope(envelope, response));
+  };
+  const onOpened = countdown(slots.length, () => {
+    const positions = slots.flatMap((slot, i) => (slot === undefined ? [] : positionOf(slot, i)));
+    run(oldestJobs.lookUp(positions.filter((each) => each.from >= 0)), respond);
   });
   // A partition that is recovering its epoch would delay the others.
   for (const slot of slots)

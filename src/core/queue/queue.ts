@@ -8,7 +8,15 @@ export { partitionKey, type ShareSession } from "./fetch/share_sessions.ts";
 export { alterJobs } from "./jobs/job_changes.ts";
 export { describeJobs, findDuplicates, isOrdering, unknownJob } from "./jobs/job_operations.ts";
 export { describeStall, isJobsError } from "./jobs/job_requests.ts";
-export { describeProgress, type PartitionProgress, storedPartitions, survey } from "./progress.ts";
+export { isDelivered } from "./oldest_jobs.ts";
+export {
+  describeProgress,
+  type PartitionProgress,
+  queuePartitions,
+  queueTopicsOf,
+  surveyAll,
+} from "./progress.ts";
+export { findGroupless, observeQueue } from "./standstills.ts";
 export { timeoutMs } from "./share_host.ts";
 export { type Acknowledged, type OnFetched, Shares } from "./shares.ts";
 export { findUnsafeReset, planResets, previewReset, type ResetTarget } from "./reset_plans.ts";

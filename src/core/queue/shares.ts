@@ -33,7 +33,9 @@ import type { LoadedPartition } from "./store/loaded_partition.ts";
 import { LoadedPartitions } from "./store/loaded_partitions.ts";
 import { onResultsRequest } from "./store/result_topic.ts";
 import { OldQueues } from "./declaration/old_queues.ts";
+import { OldestJobs } from "./oldest_jobs.ts";
 import { onSurvey } from "./progress.ts";
+import { Standstills } from "./standstills.ts";
 import { ShareFetches } from "./fetch/share_fetches.ts";
 import { locate, type ShareHost } from "./share_host.ts";
 import { partitionKey, type ShareSession, ShareSessions } from "./fetch/share_sessions.ts";
@@ -56,6 +58,8 @@ export type OnFetched = (
   acknowledged: ReadonlyMap<string, Acknowledged>,
   ...fetched: Parameters<FetchDone>
 ) => void;
+
+const acceptedCountMax = 0x7fffffff;
 
 const stateErrors: Readonly<Record<number, string>> = {
   [ErrorCode.INVALID_RECORD_STATE]:
@@ -80,6 +84,8 @@ export class Shares implements PartitionFeature {
   readonly jobs: JobRequests;
   readonly malformed: MalformedOptions;
   readonly lookups: JobLookups;
+  readonly standstills: Standstills;
+  readonly oldestJobs: OldestJobs;
   /** Acknowledged records since this node started, indexed by `AcknowledgeType`. */
   readonly acknowledgedCounts = Object.values(AcknowledgeType).map(() => 0);
   readonly #host: ShareHost;
@@ -106,6 +112,8 @@ export class Shares implements PartitionFeature {
     this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.fetches = new ShareFetches(host, this.loaded, this.#turns);
     this.declarations = new Declarations(host);
+    this.standstills = new Standstills(host, this.declarations);
+    this.oldestJobs = new OldestJobs(host);
     this.#oldQueues = new OldQueues(host);
     host.partitions.holds.findHolder = (group, slot) => findHolder(host, group, slot);
   }
@@ -238,9 +246,14 @@ export class Shares implements PartitionFeature {
     // The end of the session must release inherited locks too.
     acquiredIn.add(loaded.slot);
     for (const { firstOffset, lastOffset, acknowledgeTypes: types } of target.batches)
-      for (const type of types.filter((each) => each >= 0))
-        this.acknowledgedCounts[type] =
-          elementAt(this.acknowledgedCounts, type) + (lastOffset + 1 - firstOffset) / types.length;
+      for (const type of types.filter((each) => each >= 0)) {
+        const count = (lastOffset + 1 - firstOffset) / types.length;
+        this.acknowledgedCounts[type] = elementAt(this.acknowledgedCounts, type) + count;
+        // The range of a repeatable request can include any number of finished offsets.
+        if (type === AcknowledgeType.accept)
+          loaded.acceptedCount = Math.min(loaded.acceptedCount + count, acceptedCountMax);
+      }
+    if (isTemporary) loaded.httpWorkerSeenAt = now;
     loaded.usedAt = now;
     loaded.sync(done);
   }
@@ -274,6 +287,8 @@ export class Shares implements PartitionFeature {
     this.fetches.tick();
     this.deadLetters.tick();
     this.#oldQueues.tick();
+    this.oldestJobs.tick();
+    this.standstills.tick();
     this.#turns.tick();
     this.lookups.tick();
     this.#syncs.tick();
@@ -327,7 +342,7 @@ export class Shares implements PartitionFeature {
           return this.#receive(from, slot, new Uint8Array(body), true);
         return this.#host.groups.onShareRequest(from, slot, message);
       case "share-survey":
-        return onSurvey(this.#host, this.loaded, this.deadLetters, from, slot, message);
+        return onSurvey(this.#host, this, from, slot, message);
       case "share-find-holder":
         return onFindHolder(this.#host, from, slot, message);
       case "share-retry":

@@ -5,6 +5,7 @@
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { JobAction } from "../../contracts/log/jobs.ts";
 import { withCodeNames } from "../../wire/acls.ts";
 import type { ApiName, apis } from "../../wire/apis.ts";
 
@@ -42,7 +43,33 @@ function byName(
   );
 }
 
+const decoder = new TextDecoder();
+
+/** Leaves out the jobs that were in another state. A key is never recorded, because it may have to be erased. */
+function changesOfJobs(change: object, errorCode: number, count: number): Change[] {
+  if (errorCode !== ErrorCode.NONE) return [[change, errorCode]];
+  return count > 0 ? [[{ ...change, count }, errorCode]] : [];
+}
+
 const splitters: Splitters = {
+  AlterJobs({ groupId, topic, partition, action, ids, offsets, key }, { errorCode, counts }) {
+    const [name = action] = Object.entries(JobAction).find(([, each]) => each === action) ?? [];
+    const queue = { groupId, topic, partition, action: name };
+    const selections = [
+      ...ids.map((id) => ({ id: decoder.decode(id) })),
+      ...offsets.map((offset) => ({ offset })),
+    ];
+    return (selections.length > 0 ? selections : [key === null ? {} : { key }]).flatMap((each, i) =>
+      changesOfJobs({ ...queue, ...each }, errorCode, counts[i] ?? 0),
+    );
+  },
+  CancelDelayed: ({ topic, records }, response) =>
+    records.flatMap(({ id }, i) => {
+      const count = Number(response.records[i]?.wasWaiting === true);
+      return changesOfJobs({ topic, id: decoder.decode(id) }, response.errorCode, count);
+    }),
+  CancelDelayedByKey: ({ topic, key }, { errorCode, canceledCount }) =>
+    changesOfJobs({ topic, key }, errorCode, canceledCount),
   CreateTopics: (request, response) => byName(request.topics, response.topics),
   CreatePartitions: ({ topics }, { results }) => byName(topics, results),
   DeleteTopics: (_, { responses }) =>

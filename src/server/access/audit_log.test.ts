@@ -106,8 +106,6 @@ test("audit: every admin API that takes a list of changes is recorded change by 
     "ShutdownNode",
     "DeclareQueue",
     "RetryShareRecords",
-    "CancelDelayed",
-    "CancelDelayedByKey",
   ]);
 });
 

@@ -13,7 +13,7 @@ import { countUsed, noGaps } from "../../contracts/operations/offset_gaps.ts";
 
 export function consumerLagMetrics(sources: MetricSources): Metric[] {
   const help =
-    "Retained offsets after a group's committed offsets, summed over a topic. Absent while a leader does not respond.";
+    "Offsets after a group's committed offsets, summed over a topic. Absent while a leader does not respond.";
   const ages = new UnreadAges(sources.broker, sources.request);
   return [
     groupGauge("consumer_group_lag", help, () => lagsOf(sources)),
@@ -39,8 +39,8 @@ async function lagsOf({ broker, request }: MetricSources): Promise<Sample[]> {
     const label = groupLabelOf(group.id);
     for (const [topic, partitions] of Map.groupBy(offsets, (each) => each.topic)) {
       let sum = 0;
-      for (const { offset, end = Number.NaN, gaps = noGaps } of partitions)
-        sum += countUsed(gaps, offset, end);
+      for (const { offset, end = Number.NaN, gaps = noGaps, deletedCount = 0 } of partitions)
+        sum += deletedCount + countUsed(gaps, offset, end);
       if (!Number.isNaN(sum)) samples.push([label, topic, sum]);
     }
   }

@@ -6,10 +6,12 @@
 
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { type NodeId, none, type PartitionIndex, type Slot } from "../../base/ids.ts";
+import { type NodeId, none, type Slot } from "../../base/ids.ts";
 import { type MemoryPlan, scaleToLimit } from "../../limits/memory_plan.ts";
 import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
+import { countUsed } from "../../contracts/operations/offset_gaps.ts";
 import type { Broker } from "../../core/broker/broker.ts";
+import { queueTopicsOf } from "../../core/queue/queue.ts";
 import type { apis } from "../../wire/apis.ts";
 import { IsolationLevel } from "../../wire/markers.ts";
 import type { GroupSample, OffsetSample } from "./group_tracker.ts";
@@ -21,6 +23,7 @@ type Send<N extends keyof typeof apis> = (
 /** Sends a request to this node or a peer. The result has no body if the request failed. */
 export type RequestAt = Send<"ListOffsets"> &
   Send<"DescribeBacklog"> &
+  Send<"DescribeHealth"> &
   Send<"DescribeShareProgress">;
 
 /** Bound the size and the duration of a sample. A series is one topic of one group. */
@@ -44,22 +47,26 @@ export async function sampleGroups(
   return groups.map(({ group, ...sample }) => [group, sample]);
 }
 
-interface Series<Group, Topic, State> {
+interface Series<Group, Topic, Partitions> {
   readonly group: Group;
   readonly topic: Topic;
-  readonly partitions: ReadonlyMap<PartitionIndex, State>;
+  readonly partitions: Partitions;
 }
 
 /** Divides the limits equally among the groups' owners. What one does not need goes to the rest. */
-function selectSeries<Group extends { readonly writer: string | null }, Topic, State>(
+function selectSeries<
+  Group extends { readonly writer: string | null },
+  Topic,
+  Partitions extends { readonly size: number },
+>(
   { groups }: Broker,
   groupsOf: (shard: Shard) => Iterable<Group>,
-  topicsOf: (group: Group) => ReadonlyMap<Topic, ReadonlyMap<PartitionIndex, State>>,
+  topicsOf: (group: Group) => ReadonlyMap<Topic, Partitions>,
   memory?: MemoryPlan,
-): Series<Group, Topic, State>[] {
+): Series<Group, Topic, Partitions>[] {
   const seriesMax = scaleToLimit(limits.seriesMax, memory);
   const offsetsMax = scaleToLimit(limits.offsetsMax, memory);
-  type Demand = { series: Series<Group, Topic, State>[]; offsetCount: number };
+  type Demand = { series: Series<Group, Topic, Partitions>[]; offsetCount: number };
   const owners = new Map<string | null, Demand>();
   for (const shard of groups.loadedShards)
     for (const group of groupsOf(shard)) {
@@ -76,7 +83,7 @@ function selectSeries<Group extends { readonly writer: string | null }, Topic, S
     }
   const demandOf = ({ series, offsetCount }: Demand): number =>
     Math.max(series.length / seriesMax, offsetCount / offsetsMax);
-  const selected: Series<Group, Topic, State>[] = [];
+  const selected: Series<Group, Topic, Partitions>[] = [];
   let offsetCount = 0;
   for (const [i, { series }] of [...owners.values()]
     .sort((a, b) => demandOf(a) - demandOf(b))
@@ -112,36 +119,30 @@ export function committedOffsets(broker: Broker, memory?: MemoryPlan) {
         const slot = image.topicByName(topic)?.slotOf(partition);
         if (slot === undefined || committed.offset < 0) continue;
         const offset = Math.max(committed.offset, image.logStartOf(slot));
-        offsets.push({
-          topic,
-          partition,
-          slot,
-          offset,
-          end: undefined,
-          gaps: image.offsetGapsOf(slot),
-        });
+        const gaps = image.offsetGapsOf(slot);
+        const deletedCount = countUsed(gaps, committed.offset, offset);
+        offsets.push({ topic, partition, slot, offset, deletedCount, end: undefined, gaps });
         committedAt = Math.max(committedAt, committed.commitTimestamp);
       }
     return offsets.length === 0 ? [] : { group, ...group.membership, committedAt, offsets };
   });
 }
 
-/** Returns the topics of the share groups, with the stored state of their partitions. */
+/** Returns the topics of the share groups, with the partitions that the list of queues counts. */
 export function sampleQueues(broker: Broker) {
-  const { image } = broker;
+  const { image, shares } = broker;
   const series = selectSeries(
     broker,
-    ({ shares }) => shares.byId.values(),
-    ({ partitions }) => partitions,
+    (shard) => shard.shares.byId.values(),
+    ({ id, partitions }) => queueTopicsOf(image, id, partitions, shares.declarations.heldBy(id)),
   );
-  return series.flatMap(({ group, topic: topicId, partitions }) => {
-    const topic = image.topicById(topicId);
-    if (topic === undefined) return [];
-    const states = [...partitions].flatMap(([partition, state]) => {
+  return series.map(({ group, topic, partitions }) => {
+    const states = [...partitions.states()].flatMap(([partition, state]) => {
       const slot = topic.slotOf(partition);
       return slot === undefined || state.startOffset < 0 ? [] : { slot, state };
     });
-    return { group: group.id, topic: topic.name, partitions: states };
+    const finishedCount = group.activities.get(topic.id)?.finishedCount ?? 0;
+    return { group: group.id, topic: topic.name, partitions: states, finishedCount };
   });
 }
 

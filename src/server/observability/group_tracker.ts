@@ -12,6 +12,8 @@ export interface OffsetSample {
   readonly partition: number;
   /** At least the log start offset. */
   readonly offset: number;
+  /** The offsets between the committed offset and the log start. They count as lag, as in Kafka's tools. */
+  readonly deletedCount?: number;
   /** Undefined if the leader did not respond. */
   readonly end: number | undefined;
   readonly gaps?: OffsetGaps;
@@ -122,6 +124,7 @@ export class GroupTracker {
       tracker.add(sample, now, isRebalanced);
       this.#partitions.set(key, tracker);
       lag += countUsed(sample.gaps ?? noGaps, sample.offset, sample.end ?? Number.NaN);
+      lag += sample.deletedCount ?? 0;
     }
     if (!Number.isNaN(lag)) {
       this.#times.push(now);

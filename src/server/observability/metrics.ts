@@ -405,6 +405,11 @@ function healthMetrics({ broker }: MetricSources): Metric[] {
     healthStatuses.indexOf(statusOf([...health.reasons(), ...clusterHealth.reasons()]));
   return [
     gauge("health_status", "0 healthy, 1 degraded, 2 unavailable, as this node sees it.", status),
+    gauge(
+      "key_index_failing_partitions",
+      "Partitions that this node leads and whose key index keeps failing.",
+      () => partitions.keyIndexes.failures().length,
+    ),
     gauge("leaders", "Partitions that this node leads.", () => clusterHealth.census().leaderCount),
     gauge("active_controller", "1 on the controller.", () => Number(clusterHealth.isController)),
     counter(

@@ -11,6 +11,7 @@ import {
   counter,
   gauge,
   groupGauge,
+  groupLabelOf,
   type Metric,
   type MetricSources,
   type Sample,
@@ -21,11 +22,14 @@ type LoadedGroup = readonly [id: string, ReturnType<Broker["shares"]["loaded"]["
 
 /** The most queues for which one scrape asks the leaders about deleted jobs. */
 const surveysMax = 32;
+/** The window in which PyralogQueueStalled expects a job to finish. */
+const longRatePeriodMsMin = 600_000;
 
 export function shareMetrics(sources: MetricSources): Metric[] {
   const { broker } = sources;
   const { shares } = broker;
   const ages = new UnreadAges(broker, sources.request);
+  const deadLetters = new DeadLetterCounts();
   const acknowledged = () =>
     Object.entries(AcknowledgeType).map(
       ([name, type]): Sample => [name, shares.acknowledgedCounts[type] ?? 0],
@@ -45,6 +49,25 @@ export function shareMetrics(sources: MetricSources): Metric[] {
       "share_finished_offsets",
       "Offsets of a topic that a share group has finished or started after.",
       () => finishedOf(broker),
+    ),
+    counter(
+      "share_finished_jobs_total",
+      "Records that a share group has accepted or given up on. Duplicates and canceled jobs do not count.",
+      () => sampleQueues(broker).map((each) => [each.group, each.topic, each.finishedCount]),
+      "group",
+      "topic",
+    ),
+    groupGauge(
+      "share_group_standstill",
+      "1 for a queue whose jobs wait without a worker (no-worker), or all die (failing).",
+      () => standstillsOf(sources),
+      "cause",
+    ),
+    groupGauge(
+      "share_group_limited",
+      "1 for a queue that is paused, or has a rate-limit with a period of at least ten minutes.",
+      () => limitedOf(broker),
+      "cause",
     ),
     groupGauge(
       "share_records",
@@ -87,17 +110,51 @@ export function shareMetrics(sources: MetricSources): Metric[] {
     counter(
       "dead_letters_total",
       "Records appended as leader to a dead-letter topic, by queues or by consumers.",
-      () => deadLettersOf(broker),
+      () => deadLetters.sample(broker),
       "topic",
     ),
   ];
 }
 
-/** A consumer writes its dead letters like any record, so only the topic's name marks them. */
-function* deadLettersOf({ topicCounts, image }: Broker): Iterable<Sample> {
-  for (const [topic, { producedRecords }] of topicCounts.entries())
-    if (topic.startsWith("dlq.") || image.topicByName(topic)?.configs.acceptsDeadLetters)
-      yield [topic, producedRecords];
+/** The counts of the dead-letter topics. Beyond the limit of series, it keeps those that were written last. */
+class DeadLetterCounts {
+  /** In the order of their last change. */
+  #counts = new Map<string, number>();
+
+  sample({ topicCounts }: Broker): Sample[] {
+    const current = new Map<string, number>();
+    // A consumer writes its dead letters like any record, so only the topic's name marks them.
+    for (const [{ name, configs }, { producedRecords }] of topicCounts.all())
+      if (name.startsWith("dlq.") || configs.acceptsDeadLetters) current.set(name, producedRecords);
+    const unchanged = [...this.#counts].filter(([name, count]) => current.get(name) === count);
+    this.#counts = new Map([...unchanged, ...current]);
+    return [...this.#counts].slice(-topicMetricsMax);
+  }
+}
+
+async function standstillsOf({ broker, request }: MetricSources): Promise<Sample[]> {
+  const { standstills } = broker.shares;
+  if (!standstills.hasQueues) return [];
+  // The check uses the core, so it must run within a step.
+  await request(broker.settings.nodeId, {
+    api: "DescribeHealth",
+    body: { includeCluster: false },
+    caller: internalCaller,
+    signal: AbortSignal.timeout(timeoutMs),
+  });
+  return Array.from(standstills.list(), ({ group, topic, standstill }) => {
+    return [groupLabelOf(group), topic.name, standstill, 1];
+  });
+}
+
+/** The queues that may finish no job for a long time because their settings say so. */
+function* limitedOf(broker: Broker): Iterable<Sample> {
+  for (const { group, topic } of sampleQueues(broker)) {
+    const { isPaused, rateLimitMax, rateLimitPerMs } = broker.image.configs.shareRules(group);
+    if (isPaused) yield [group, topic, "paused", 1];
+    if (rateLimitMax > 0 && rateLimitPerMs >= longRatePeriodMsMin)
+      yield [group, topic, "rate-limit", 1];
+  }
 }
 
 async function lagsOf({ broker, request }: MetricSources): Promise<Sample[]> {

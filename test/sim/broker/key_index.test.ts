@@ -194,8 +194,13 @@ test("key index: it reports an unreadable log or a full disk, and continues afte
   leader.machine.drive.chunks.isFull = true;
   table.wait(3000);
   expect([runsOf(cluster), read(cluster, "k3").offsets]).toEqual([[], [3]]);
+  const problems = () => Array.from(leader.node.broker.health.reasons(), ({ code }) => code);
+  expect(problems()).not.toContain("key-index-failing");
+  cluster.tick(40_000, 250);
+  expect(problems()).toContain("key-index-failing");
   leader.machine.drive.chunks.isFull = false;
-  table.wait(10_000);
+  cluster.tick(70_000, 250);
+  expect(problems()).not.toContain("key-index-failing");
   expect([
     runsOf(cluster).length,
     runFilesOf(leader).length,

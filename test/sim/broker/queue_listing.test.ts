@@ -2,10 +2,12 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { formatHold, holdsConfig } from "../../../src/contracts/operations/queue_holds.ts";
 import { shareCodec } from "../../../src/core/coordinator/groups.ts";
 import { isRejected } from "../../../src/wire/rejection.ts";
 import {
   ask,
+  configure,
   coordinatorOf,
   declare,
   enqueue,
@@ -63,4 +65,24 @@ test("queue listing: a node adds the dead letters that it leads and the redrives
     deadLetterLogs: [{ topic: "dlq.g", partition: 0, start: 0, end: 2 }],
     redrives: [{ groupId: "g", topic: "dlq.g", partition: 0, offset: 1 }],
   });
+  declare(cluster, { groupId: "other", topic: "u" });
+  const related = ["g", "t", "u"].map((name) => {
+    const response = ask(worker.node, "ListQueues", { name, includeRelated: true });
+    return [response.deadLetterLogs.map(({ topic }) => topic), response.redrives.length];
+  });
+  expect(related).toEqual([
+    [["dlq.g"], 1],
+    [["dlq.g"], 1],
+    [["dlq.other"], 0],
+  ]);
+});
+
+test("queue listing: a queue that has only a hold and configs, as after a mirror's failover, is counted", () => {
+  const cluster = startQueue();
+  expect(configure(cluster, { [holdsConfig]: formatHold("g", "declared") }, 2, "t")).toBe(ErrorCode.NONE);
+  enqueue(cluster, 3);
+  for (const name of [null, "g", "t"]) {
+    const { groups } = ask(coordinatorOf(cluster), "ListQueues", { name });
+    expect(groups.map(({ partitions }) => partitions.map(({ lag }) => lag))).toEqual([[3, 0, 0]]);
+  }
 });

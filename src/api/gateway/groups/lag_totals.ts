@@ -111,7 +111,11 @@ async function describeQueues(poll: NodePoll, groups: readonly GroupSummary[]) {
   const wanted = new Set(groups.flatMap(({ group, type }) => (type === "share" ? group : [])));
   const found = new Map<string, ShareProgress>();
   if (wanted.size === 0) return found;
-  const listings = await poll.request("ListQueues", () => ({ name: null, includeRelated: false }));
+  const listings = await poll.request("ListQueues", () => ({
+    name: null,
+    includeRelated: false,
+    includeAges: false,
+  }));
   for (const { response } of listings)
     for (const { groupId, partitions } of response.groups) {
       const started = partitions.filter(({ startOffset }) => startOffset >= 0);

@@ -27,7 +27,7 @@ const measurement = (description: string) => nullable(Type.Integer(), descriptio
 const healthSchema = model("ClusterHealth", {
   status: Type.Union([Type.Literal("healthy"), ...severities], {
     description:
-      "degraded: redundancy is reduced, or a configuration needs fixing. unavailable: some requests fail.",
+      "degraded: redundancy is reduced, a queue stands still, or a configuration needs fixing. unavailable: some requests fail.",
   }),
   controller: nullable(
     nodeSchema,

@@ -16,7 +16,7 @@ import {
   httpWaitMsMax,
 } from "../../../limits/limits.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { queueStatuses } from "../../../text/queue_summary.ts";
+import { queueStatuses, runningNote } from "../../../text/queue_summary.ts";
 import { PostponeScope, progressBytesMax, resultBytesMax } from "../../../contracts/log/jobs.ts";
 import { AcknowledgeType, postponeType, ratePeriodMsMax } from "../../../contracts/log/share.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
@@ -148,7 +148,8 @@ const count = (description: string) =>
 const summary = model("QueueSummary", {
   ...declared.properties,
   status: oneOf(queueStatuses),
-  problem: nullable(Type.String(), "Why the queue is unavailable or blocked."),
+  problem: nullable(Type.String(), "Why the queue is unavailable, is blocked or stands still."),
+  remedy: nullable(Type.String(), "What to do about the problem."),
   hold: nullable(
     oneOf(["declared", "first-use"]),
     "How the queue got its hold, or null if it has none.",
@@ -157,9 +158,20 @@ const summary = model("QueueSummary", {
   retentionBytes: nullable(Type.Integer(), "The size of a partition beyond which it does."),
   isCompacted: Type.Boolean(),
   members: Type.Integer({ description: "HTTP workers are not members." }),
+  hasHttpWorker: Type.Boolean({
+    description: "An HTTP worker has made a request within about the last minute.",
+  }),
+  workerIdleMs: Type.Integer({
+    description:
+      "How long the queue has had no worker of any kind. It starts again after a failover of the group's coordinator.",
+  }),
+  oldestJobAgeMs: nullable(
+    Type.Integer(),
+    "By the timestamp of the oldest unfinished job. null without such a job, or if its age is unknown.",
+  ),
   waiting: count("Jobs that wait for a worker, for a retry, or for an earlier job of their key."),
   delayed: count("Jobs that are not due yet. A schedule counts as one."),
-  running: Type.Integer(),
+  running: Type.Integer({ description: runningNote }),
   retrying: Type.Integer({
     description: "Waiting or running jobs that have failed at least once.",
   }),

@@ -217,7 +217,7 @@ export const apiRules: Rules = {
       ...readQueue(request),
       ...(request.delayedFrom >= 0 ? [["Write", "Topic", request.topic] as const] : []),
     ],
-    changesGroup: true,
+    isAudited: true,
   },
   ConfirmJobs: { ...onTopic("Write"), isRepeatable: true },
   DescribeDeadJobs: { requires: readQueue, usesRecords: true },
@@ -234,10 +234,10 @@ export const apiRules: Rules = {
   DescribeErasures: { each: { Topic: "Read" }, isRepeatable: true },
   DescribeDelays: { ...onTopic("Describe"), isRepeatable: true },
   LookUpDelayed: { ...onTopic("Read"), isRepeatable: true, usesRecords: true },
-  CancelDelayed: { ...onTopic("Write"), usesRecords: true },
+  CancelDelayed: { ...onTopic("Write"), usesRecords: true, isAudited: true },
   ListSchedules: { ...onTopic("Read"), isRepeatable: true, usesRecords: true },
   ListDelayed: { ...onTopic("Read"), isRepeatable: true, usesRecords: true },
-  CancelDelayedByKey: { ...onTopic("Write"), usesRecords: true },
+  CancelDelayedByKey: { ...onTopic("Write"), usesRecords: true, isAudited: true },
   DescribeBacklog: { ...describeTopics, isRepeatable: true },
   PreviewRetention: { each: { Topic: "AlterConfigs", Cluster: "AlterConfigs" } },
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
@@ -268,11 +268,7 @@ export const apiRules: Rules = {
 
 /** Whether the API writes records or makes an admin change. */
 export function isWrite(api: string): boolean {
-  return (
-    api === "Produce" ||
-    api.startsWith("CancelDelayed") ||
-    apiRules[api as keyof Rules].isAudited === true
-  ); // proof: every API has a rule
+  return api === "Produce" || apiRules[api as keyof Rules].isAudited === true; // proof: every API has a rule
 }
 
 /** Whether the API is a write or changes a group. Its result must then reach the client. */

@@ -21,7 +21,9 @@ type HealthCall = Call<DescribeHealthRequest, DescribeHealthResponse>;
 
 function handle(broker: Broker, call: HealthCall): void {
   const scope = call.request.includeCluster ? "cluster" : "local";
-  broker.clusterHealth.refresh(scope, () => respond(broker, call, scope));
+  broker.shares.standstills.refresh(() =>
+    broker.clusterHealth.refresh(scope, () => respond(broker, call, scope)),
+  );
 }
 
 function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): void {

@@ -11,7 +11,7 @@ import { offset, type Slot } from "../../../base/ids.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import { clusterResource } from "../../../contracts/access/acls.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { Attribute } from "../../../contracts/log/batch_summary.ts";
+import { isDelivered } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type FoundBatch, lookup } from "./02_list_offsets.ts";
 import { describeProblems } from "./1001_describe_storage.ts";
@@ -104,22 +104,15 @@ function* findUnread(
     if (found === null || typeof found === "number") return unknown;
     const { record } = found;
     if (record !== null && record.offset >= end) break;
-    if (record !== null && (skipped >= skippedBatchesMax || isDelivered(broker, slot, found)))
+    if (
+      record !== null &&
+      (skipped >= skippedBatchesMax || isDelivered(broker.partitions, slot, found))
+    )
       return { unreadOffset: record.offset, unreadAgeMs: ageOf(broker, record.timestamp) };
     if (skipped > skippedBatchesMax) return unknown;
     at = found.end;
   }
   return { unreadOffset: end, unreadAgeMs: 0 };
-}
-
-function isDelivered(broker: Broker, slot: Slot, batch: FoundBatch): boolean {
-  if ((batch.attributes & Attribute.control) !== 0) return false;
-  return !broker.partitions.transactions
-    .recentlyAbortedOf(slot)
-    .some(
-      ({ producerId, firstOffset, lastOffset }) =>
-        producerId === batch.producerId && firstOffset < batch.end && batch.end <= lastOffset,
-    );
 }
 
 function ageOf({ wall }: Broker, timestamp: number): number {

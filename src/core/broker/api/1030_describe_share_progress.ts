@@ -61,10 +61,18 @@ export function visibleProgress(
   return {
     partitions: all
       .filter(({ topic }) => isVisible(topic))
-      .map(({ topicId: _id, leaderEpoch: _epoch, deadLetterFailure: failure, ...counts }) => ({
-        ...counts,
-        deadLetterFailure: failure && (hidden ?? failure),
-      })),
+      .map(
+        ({
+          topicId: _id,
+          leaderEpoch: _epoch,
+          ageMs: _age,
+          deadLetterFailure: failure,
+          ...counts
+        }) => ({
+          ...counts,
+          deadLetterFailure: failure && (hidden ?? failure),
+        }),
+      ),
     deadLetterProblem: isVisible(name) ? (validateDeadLetterTopic(image, name) ?? "") : "",
   };
 }

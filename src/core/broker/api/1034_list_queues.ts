@@ -1,6 +1,6 @@
 // ListQueues (1034), v0, a Pyralog extension: the settings and counts of the queues that this node
 // coordinates, and what it leads of their dead letters and delayed jobs. It leaves out the groups and
-// topics that the caller may not describe.
+// topics that the caller may not describe. A request for one name does not describe the other queues.
 //
 // Errors: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. The groups of the available shards are
 // still listed.
@@ -14,65 +14,65 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { delayTopicOf } from "../../../contracts/log/delays.ts";
 import { redriveGroupSuffix } from "../../../contracts/log/share.ts";
 import type { Shard } from "../../coordinator/coordinator.ts";
-import { ConfigResource, type Topic } from "../../metadata/metadata.ts";
-import { type PartitionProgress, storedPartitions, survey } from "../../queue/queue.ts";
+import { type ClusterImage, ConfigResource, type Topic } from "../../metadata/metadata.ts";
+import {
+  findGroupless,
+  observeQueue,
+  type PartitionProgress,
+  queuePartitions,
+  surveyAll,
+} from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { jobSettingsOf } from "./job_requests.ts";
 import { visibleProgress } from "./1030_describe_share_progress.ts";
 import { surveyLogs } from "./log_survey.ts";
 
 type ListCall = Call<Request, Response>;
-type Found = ReturnType<typeof groupsIn>[number];
+type Found = ReturnType<typeof findQueues>[number];
 
-/** Bounds the work of one step, and the size of a request to a leader. */
-const surveyPartitionsMax = 2000;
+/** By metadata index: the number of groups that have each dead-letter topic. */
+const userCounts = new WeakMap<ClusterImage, { index: number; counts: Map<string, number> }>();
 
 function handle(broker: Broker, call: ListCall): void {
   run(list(broker, call), (response) => broker.reply(call, response));
 }
 
 function* list(broker: Broker, call: ListCall): Steps<Response> {
-  const { groups, image } = broker;
-  const { includeRelated } = call.request;
+  const { groups, image, shares } = broker;
+  const { name, includeRelated, includeAges } = call.request;
+  // Another node may coordinate the groups of a name, so they come from the metadata.
+  const named = name === null ? null : [name, ...(image.topicByName(name)?.holds.keys() ?? [])];
+  const related = named && [...new Set(named)];
   const inShard = (shard: Shard) => ({
     // A function, because measuring the size of the result would cost more than the listing.
     result: constant({
-      groups: groupsIn(broker, call, shard),
-      redrives: includeRelated ? redrivesIn(broker, call, shard) : [],
+      groups: groupsIn(broker, shard, name).flatMap((id) => findQueues(broker, call, shard, id)),
+      redrives: includeRelated ? redrivesIn(broker, call, shard, related) : [],
     }),
   });
   const [errorCode, shards] = yield* waitFor<[number, readonly ReturnType<typeof inShard>[]]>(
     (done) => groups.executeOnAll(call, inShard, (...outcome) => done(outcome)),
   );
-  const found = shards.flatMap(({ result }) => result().groups);
-  const progress = new Map<string, PartitionProgress[]>();
-  for (let at = 0; at < found.length;) {
-    const stored: Found["stored"] = [];
-    for (const each of found.slice(at, at + surveyPartitionsMax)) {
-      if (stored.length >= surveyPartitionsMax) break;
-      for (const partition of each.stored) stored.push(partition);
-      at += 1;
-    }
-    const surveyed = yield* waitFor<ReadonlyMap<string, PartitionProgress[]>>((done) =>
-      survey(broker, stored, done),
-    );
-    for (const [group, partitions] of surveyed) progress.set(group, partitions);
-  }
-  const deadLetterLogs = includeRelated ? yield* findDeadLetterLogs(broker, call) : [];
-  const users = Map.groupBy(
-    image.configs.names(ConfigResource.group),
-    (group) => image.configs.shareRules(group).deadLetterTopic,
-  );
+  const holders =
+    related?.filter((id) => shares.declarations.heldBy(id).length > 0) ??
+    shares.declarations.holders();
+  const found = [
+    ...shards.flatMap(({ result }) => result().groups),
+    ...findGroupless(broker, holders).flatMap(({ shard, group }) =>
+      findQueues(broker, call, shard, group),
+    ),
+  ];
+  const stored = found.map((each) => each.stored);
+  const progress = yield* surveyAll(broker, stored, includeAges);
+  const deadLetterLogs = includeRelated ? yield* findDeadLetterLogs(broker, call, related) : [];
   return {
     errorCode,
     servedShardCount: shards.length,
     shardCount: image.topicByName("__consumer_offsets")?.slots.length ?? 0,
-    groups: found.map((each) => describe(broker, call, each, progress.get(each.id) ?? [], users)),
+    groups: found.map((each) => describe(broker, call, each, progress.get(each.id) ?? [])),
     redrives: shards.flatMap(({ result }) => result().redrives),
     deadLetterLogs,
-    delays: (includeRelated ? broker.delays.statuses() : [])
-      .filter(({ topic, isLoaded }) => isLoaded && broker.access.isVisible(call, "Topic", topic))
-      .map(({ topic, count }) => ({ topic, count })),
+    delays: includeRelated ? countDelays(broker, call) : [],
   };
 }
 
@@ -80,28 +80,46 @@ function constant<T>(value: T): () => T {
   return () => value;
 }
 
-function groupsIn(broker: Broker, call: ListCall, shard: Shard) {
-  const { access, image, shares } = broker;
-  const { name } = call.request;
-  return [...shard.shares.byId.values()].flatMap(({ id, members, partitions }) => {
-    if (!access.isVisible(call, "Group", id)) return [];
-    const held = shares.declarations.heldBy(id);
-    const read = Array.from(partitions.keys(), (each) => image.topicById(each));
-    const all = [...new Set([...held.map((each) => image.topicByName(each)), ...read])].filter(
-      (topic) => topic !== undefined,
-    );
-    const topics = all.filter((topic) => access.isVisible(call, "Topic", topic.name));
-    if (name !== null && name !== id && !topics.some((topic) => topic.name === name)) return [];
-    const stored = storedPartitions(broker, shard, id, held) ?? [];
-    return { id, memberCount: members.size, topics, topicCount: all.length, stored };
-  });
+/** The share groups that have this name, or a topic of this name. */
+function groupsIn({ image }: Broker, { shares }: Shard, name: string | null): string[] {
+  if (name === null) return [...shares.byId.keys()];
+  const topic = image.topicByName(name);
+  if (topic === undefined) return shares.byId.has(name) ? [name] : [];
+  const ids = [];
+  for (const { id, partitions } of shares.byId.values())
+    if (id === name || partitions.has(topic.id) || topic.holds.has(id)) ids.push(id);
+  return ids;
 }
 
-function redrivesIn({ access }: Broker, call: ListCall, shard: Shard): Response["redrives"] {
-  return shard.list(new Set()).flatMap(({ groupId: cursor }) => {
+/** Returns the group with its topics, or nothing if the caller may not see what the request names. */
+function findQueues(broker: Broker, call: ListCall, shard: Shard | null, id: string) {
+  const { access, image, shares } = broker;
+  const { name } = call.request;
+  if (!access.isVisible(call, "Group", id)) return [];
+  const group = shard?.shares.byId.get(id);
+  const held = shares.declarations.heldBy(id);
+  const read = Array.from(group?.partitions.keys() ?? [], (each) => image.topicById(each));
+  const all = [...new Set([...held.map((each) => image.topicByName(each)), ...read])].filter(
+    (topic) => topic !== undefined,
+  );
+  const topics = all.filter((topic) => access.isVisible(call, "Topic", topic.name));
+  if (name !== null && name !== id && !topics.some((topic) => topic.name === name)) return [];
+  const stored = queuePartitions(broker, shard, id, held);
+  return [{ id, shard, memberCount: group?.members.size ?? 0, topics, topicCount: all.length, stored }];
+}
+
+/** `groups` is null for all of them, here and below. */
+function redrivesIn(
+  { access }: Broker,
+  call: ListCall,
+  shard: Shard,
+  groups: readonly string[] | null,
+): Response["redrives"] {
+  const cursors = groups?.map((id) => id + redriveGroupSuffix) ?? [...shard.byId.keys()];
+  return cursors.flatMap((cursor) => {
+    if (!cursor.endsWith(redriveGroupSuffix) || !shard.byId.has(cursor)) return [];
     const groupId = cursor.slice(0, -redriveGroupSuffix.length);
-    if (!cursor.endsWith(redriveGroupSuffix) || !access.isVisible(call, "Group", groupId))
-      return [];
+    if (!access.isVisible(call, "Group", groupId)) return [];
     return [...shard.allCommitted(cursor)]
       .filter(([topic]) => access.isVisible(call, "Topic", topic))
       .flatMap(([topic, partitions]) =>
@@ -112,9 +130,48 @@ function redrivesIn({ access }: Broker, call: ListCall, shard: Shard): Response[
   });
 }
 
-function* findDeadLetterLogs(broker: Broker, call: ListCall): Steps<Response["deadLetterLogs"]> {
+function countDelays(
+  { access, delays, image, shares }: Broker,
+  call: ListCall,
+): Response["delays"] {
+  const { name } = call.request;
+  const ledFor = (topic: string) => {
+    const slot = image.topicByName(delayTopicOf(topic))?.slotOf(0);
+    return (slot === undefined ? undefined : delays.led.get(slot)) ?? [];
+  };
+  const led =
+    name === null
+      ? [...delays.led.values()]
+      : [...new Set([name, ...shares.declarations.heldBy(name)])].flatMap(ledFor);
+  return led
+    .map((each) => delays.statusOf(each))
+    .filter(({ topic, isLoaded }) => isLoaded && access.isVisible(call, "Topic", topic))
+    .map(({ topic, count }) => ({ topic, count }));
+}
+
+function countUsers(image: ClusterImage, deadLetterTopic: string): number {
+  let cached = userCounts.get(image);
+  if (cached?.index !== image.index) {
+    cached = { index: image.index, counts: new Map() };
+    for (const group of image.configs.names(ConfigResource.group)) {
+      const topic = image.configs.shareRules(group).deadLetterTopic;
+      cached.counts.set(topic, (cached.counts.get(topic) ?? 0) + 1);
+    }
+    userCounts.set(image, cached);
+  }
+  return cached.counts.get(deadLetterTopic) ?? 0;
+}
+
+function* findDeadLetterLogs(
+  broker: Broker,
+  call: ListCall,
+  groups: readonly string[] | null,
+): Steps<Response["deadLetterLogs"]> {
   const { access, image } = broker;
-  const targets = [...image.topics()]
+  const topics = groups?.flatMap(
+    (id) => image.topicByName(image.configs.shareRules(id).deadLetterTopic) ?? [],
+  );
+  const targets = [...new Set(topics ?? image.topics())]
     .filter(
       ({ name, configs }) => configs.acceptsDeadLetters && access.isVisible(call, "Topic", name),
     )
@@ -137,17 +194,16 @@ function* findDeadLetterLogs(broker: Broker, call: ListCall): Steps<Response["de
   );
 }
 
-/** `users` has the groups of each dead-letter topic. */
 function describe(
   broker: Broker,
   call: ListCall,
-  { id, memberCount, topics, topicCount }: Found,
+  { id, shard, memberCount, topics, topicCount }: Found,
   progress: readonly PartitionProgress[],
-  users: ReadonlyMap<string, readonly string[]>,
 ): Response["groups"][number] {
   const { access, image } = broker;
   const rules = image.configs.shareRules(id);
   const { backoffMs, isOrdered, allowsCompaction, deadLetterTopic } = rules;
+  const byTopic = Map.groupBy(progress, ({ topicId }) => topicId);
   const describeTopic = (topic: Topic) => {
     const hold = topic.holds.get(id) ?? "";
     const all = { ms: topic.retentionMs, bytes: topic.retentionBytes };
@@ -161,6 +217,7 @@ function describe(
       retentionMs: topic.deletes ? Math.max(-1, ms) : -1,
       retentionBytes: topic.deletes ? Math.max(-1, bytes) : -1,
       hasDelays: image.topicByName(delayTopicOf(topic.name)) !== undefined,
+      ...observeQueue(broker, { shard, group: id, topic }, byTopic.get(topic.id) ?? []),
     };
   };
   return {
@@ -173,7 +230,7 @@ function describe(
     allowsCompaction,
     deadLetterTopic,
     ...jobSettingsOf(rules),
-    sharesDeadLetterTopic: (users.get(deadLetterTopic)?.length ?? 0) > 1,
+    sharesDeadLetterTopic: countUsers(image, deadLetterTopic) > 1,
     deadLetterPartitionCount: access.isVisible(call, "Topic", deadLetterTopic)
       ? (image.topicByName(deadLetterTopic)?.slots.length ?? 0)
       : -1,

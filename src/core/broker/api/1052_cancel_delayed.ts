@@ -18,6 +18,8 @@ import { ownerOf } from "../../../limits/memory_plan.ts";
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic, token, records } = call.request;
   const ids = records.map(({ id }) => new Uint8Array(id));
+  // The audit log reads the IDs with the response.
+  Object.assign(call.request, { records: ids.map((id) => ({ id })) });
   const isValid = (id: Uint8Array): boolean => validateDelayId(id) === null;
   if (ids.length === 0 || ids.length > cancelsPerRequestMax || !ids.every(isValid))
     return broker.reply(call, { errorCode: ErrorCode.INVALID_REQUEST, records: [] });

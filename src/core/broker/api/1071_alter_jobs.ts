@@ -28,6 +28,8 @@ const blank: Response = {
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const delayedIds = call.request.delayedIds.map((id) => new Uint8Array(id));
   const request = { ...withOwnBytes(call.request), delayedIds };
+  // The audit log reads the IDs with the response.
+  Object.assign(call.request, { ids: request.ids });
   const { groupId, ids, offsets, key, action, token, delayedFrom } = request;
   const reply = (fields: Partial<Response>): void => broker.reply(call, { ...blank, ...fields });
   const invalid = (errorMessage: string) =>

@@ -211,6 +211,17 @@ export class NodeHealth {
     return { isDiskFailing, bySlot };
   }
 
+  #indexProblems(): Pick<HealthReason, "code" | "message" | "remedy">[] {
+    const { image, partitions } = this.#host;
+    const failing = partitions.keyIndexes.failures();
+    return failing.slice(0, 1).map(({ slot, error }) => ({
+      code: "key-index-failing",
+      message: `the key index of ${pluralWithExample(failing.length, "partition", nameOf(image, slot))} keeps failing, so reads by key get slower: ${error}`,
+      remedy:
+        "fix the other problems that health reports, and search the log for key-index-failed; the leader keeps trying",
+    }));
+  }
+
   *reasons(): Iterable<HealthReason> {
     const { image, settings, partitions, hasController } = this.#host;
     const { disk, reads } = partitions;
@@ -356,6 +367,7 @@ export class NodeHealth {
       ...delayProblems(this.#host),
       ...this.#host.partitions.keyPlacement.problems(),
       ...partitions.erasures.problems(),
+      ...this.#indexProblems(),
     ])
       yield reason(code, "degraded", message, remedy);
     if (this.#isCatchingUp)

@@ -1,8 +1,9 @@
-// The problems of the queues whose partitions this node leads.
+// The problems of the queues whose partitions this node leads, or whose groups it coordinates.
 
 import type { Slot } from "../../../base/ids.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import { shellWord } from "../../../text/group_commands.ts";
+import { explainStandstill } from "../../../text/queue_standstill.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
 import { describeStall, type Shares } from "../../queue/queue.ts";
@@ -44,7 +45,7 @@ export function* queueProblems({
     yield {
       code: "queue-full",
       message: `queue ${group} has as many jobs waiting for a retry in ${nameOf(image, slot)} as a partition can hold, and delivers no new job from there`,
-      remedy: 'fix what makes the jobs fail, and then run "pyralog group retry"',
+      remedy: `fix what makes the jobs fail, and then retry them: pyralog queue retry ${shellWord(group, "GROUP")}`,
     };
   const crowded = [...shares.loaded.all()].filter(
     ({ state, slot }) =>
@@ -77,8 +78,9 @@ export function* queueProblems({
     yield {
       code: "queue-paused",
       message: `queue ${group} is paused, and jobs are waiting in ${nameOf(image, slot)}`,
-      remedy: 'when its workers may go on, run "pyralog group resume"',
+      remedy: `when its workers may go on: pyralog queue resume ${shellWord(group, "GROUP")}`,
     };
+  yield* standstillProblems(shares);
   const isRejecting = disk.isWritable && disk.isNearlyFull(settings.segmentBytes);
   if (isRejecting && [...image.topics()].some((topic) => topic.isHeld))
     yield {
@@ -102,6 +104,18 @@ export function* queueProblems({
       remedy:
         'unset the topic\'s retention.ms and retention.bytes, or add workers; "pyralog queue describe" counts the deleted jobs',
     };
+}
+
+function* standstillProblems({ standstills }: Shares) {
+  for (const [cause, queues] of Map.groupBy(standstills.list(), ({ standstill }) => standstill))
+    for (const queue of queues.slice(0, queuesMax)) {
+      const { group } = queue;
+      const topic = queue.topic.name;
+      const { reason, remedy } = explainStandstill(cause, { topic, group }, queue);
+      const name = group === topic ? topic : `${truncateGroupId(group)} on topic ${topic}`;
+      const code = cause === "no-worker" ? "queue-no-worker" : "queue-failing";
+      yield { code, message: `queue ${name} ${reason}`, remedy };
+    }
 }
 
 function oneForEachGroup(all: Iterable<{ readonly group: string; readonly slot: Slot }>) {

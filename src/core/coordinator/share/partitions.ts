@@ -16,6 +16,7 @@ import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { hasBytesAt, noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { anyStateId } from "../../../contracts/log/share.ts";
+import type { OffsetGaps } from "../../../contracts/operations/offset_gaps.ts";
 import { digestOfKey } from "../../../wire/record_keys.ts";
 import type { Operation } from "../group/operation.ts";
 import type { PartitionKey, StoredPartition } from "./records.ts";
@@ -58,6 +59,7 @@ export function planSave(
   operation: Operation,
   key: PartitionKey,
   save: ShareMessage<"share-save">,
+  gaps: OffsetGaps,
 ): number {
   const stored = storedAt(groups, key);
   // A leader that steps down during its load does not know the state ID.
@@ -68,7 +70,12 @@ export function planSave(
   if ((save.state === null && !save.isLast) || save.request === stored.request)
     return ErrorCode.NONE;
   const value = { ...stored, ...save.state, request: save.request, bootId: save.bootId };
-  return store(groups, operation, key, value, save.pages);
+  const activity = groups.byId.get(key.group)?.activityOf(key.topicId);
+  const code = store(groups, operation, key, value, save.pages);
+  const { acceptedCount } = save;
+  const change = { partition: key.partition, before: stored, after: value, acceptedCount, gaps };
+  if (code === ErrorCode.NONE && save.state !== null) activity?.onSave(change, operation.now);
+  return code;
 }
 
 /**

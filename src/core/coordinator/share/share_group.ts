@@ -4,6 +4,7 @@ import type { PartitionIndex, TopicId } from "../../../base/ids.ts";
 import { isOutcomesPage } from "../../../contracts/log/outcome_pages.ts";
 import { sizeOf } from "../consumer/records.ts";
 import { groupBytes } from "../group/memory.ts";
+import { QueueActivity } from "./queue_activity.ts";
 import type { ShareMember, ShareRecord, StoredPartition } from "./records.ts";
 
 /** A member's session timeout, identified by reference. */
@@ -30,6 +31,10 @@ export class ShareGroup {
   /** See the group's record for these two. */
   usedAt = 0;
   createdAt = 0;
+  /** When it was created, or its members last changed, in monotonic ms. Not stored. */
+  changedAt = -Infinity;
+  /** For the topics in `partitions` that a leader has used since the load. */
+  readonly activities = new Map<TopicId, QueueActivity>();
   readonly members = new Map<string, ShareMember>();
   /** No topic is empty. */
   readonly partitions = new Map<TopicId, Map<PartitionIndex, StoredPartition>>();
@@ -70,8 +75,9 @@ export class ShareGroup {
         const topic =
           this.partitions.get(record.topicId) ?? new Map<PartitionIndex, StoredPartition>();
         this.bytes += put(topic, record.partition, record.value, partitionBytes);
-        if (topic.size === 0) this.partitions.delete(record.topicId);
-        else this.partitions.set(record.topicId, topic);
+        if (topic.size > 0) return void this.partitions.set(record.topicId, topic);
+        this.partitions.delete(record.topicId);
+        this.activities.delete(record.topicId);
         return;
       }
       case "share-backoffs": {
@@ -87,6 +93,12 @@ export class ShareGroup {
         else this.backoffs.set(topicId, topic);
       }
     }
+  }
+
+  /** Undefined if the group has no state for the topic. */
+  activityOf(topicId: TopicId): QueueActivity | undefined {
+    const states = this.partitions.get(topicId);
+    return states && this.activities.getOrInsertComputed(topicId, () => new QueueActivity(states));
   }
 
   /** The topics that have any delivery state. */

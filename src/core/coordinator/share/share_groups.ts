@@ -1,6 +1,7 @@
 // The share groups of one shard (KIP-932, ADR 91). They use the same IDs as its other groups.
 //
 //   share_membership.ts  heartbeats and session timeouts
+//   queue_activity.ts  what the workers of a queue have done lately
 //   target.ts       the assignment
 //   stored_outcomes.ts  the memory of the outcomes of tracked queues
 //   partitions.ts   the delivery state that partition leaders load and save, and its administration
@@ -30,6 +31,8 @@ import { StoredOutcomes } from "./stored_outcomes.ts";
 export class ShareGroups {
   readonly state: ShardState;
   readonly byId = new Map<string, ShareGroup>();
+  /** Monotonic ms, or null during the first second after the load. */
+  loadedAt: number | null = null;
   readonly timers = new Deadlines<SessionTimer>();
   readonly outcomes = new StoredOutcomes({
     write: (operation, record) => this.write(operation, record),
@@ -110,7 +113,9 @@ export class ShareGroups {
     if (!hasRoom) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     const value = { epoch: 1, usedAt: 0, createdAt: Math.max(1, Math.floor(operation.wall)) };
     this.write(operation, { kind: "share-group", group: id, value });
-    return this.open(operation, id, 0);
+    const created = this.open(operation, id, 0);
+    if (typeof created !== "number") created.changedAt = operation.now;
+    return created;
   }
 
   /** Changes fields of the group's own record. */
@@ -135,6 +140,7 @@ export class ShareGroups {
   }
 
   bumpEpoch(operation: Operation, group: ShareGroup, reason: string): void {
+    group.changedAt = operation.now;
     this.update(operation, group, { epoch: Math.min(group.epoch + 1, groupEpochMax) });
     this.log(operation, "group-rebalance", group, reason);
   }

@@ -36,6 +36,7 @@ const withoutSynonym: ReadonlySet<string> = new Set([
   "pyralog.share.retry.backoff.max.ms",
   "pyralog.share.retry.backoff.ms",
   "pyralog.share.track.jobs",
+  "pyralog.share.unattended.ms",
   "share.auto.offset.reset",
   "share.isolation.level",
   "share.renew.acknowledge.enable",
@@ -192,6 +193,13 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "false",
     any,
     "Whether the jobs of a share group have IDs, priorities and outcomes. Its topic must have one partition.",
+  ),
+  define(
+    "pyralog.share.unattended.ms",
+    "long",
+    "120000",
+    atLeast(-1),
+    "How long the jobs of a queue may wait without a worker before health reports that. -1 means forever.",
   ),
   define(
     "share.assignment.interval.ms",

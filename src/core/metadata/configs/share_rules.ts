@@ -31,6 +31,7 @@ export function parseShareRules(text: (name: string) => string, bounded: (name: 
     isPaused: text(QueueConfig.paused).toLowerCase() === "true",
     repeatsAfterCrash: text(QueueConfig.repeatsAfterCrash).toLowerCase() !== "false",
     isTracked,
+    unattendedMs: Number(text(QueueConfig.unattendedMs)),
     isFair: text(QueueConfig.fairBy) === "key",
     concurrency: Number(text(QueueConfig.concurrency)),
     concurrencyPerKey: Number(text(QueueConfig.concurrencyPerKey)),

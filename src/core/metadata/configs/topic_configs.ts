@@ -541,6 +541,7 @@ export const featureConfigs: ReadonlySet<string> = new Set([
   QueueConfig.deadLetterSources,
   QueueConfig.paused,
   QueueConfig.repeatsAfterCrash,
+  QueueConfig.unattendedMs,
   QueueConfig.tracksJobs,
   QueueConfig.fairBy,
   QueueConfig.concurrency,
@@ -567,6 +568,7 @@ export const release11Configs = [
   keyBoundariesConfig,
   keyCompactedConfig,
   QueueConfig.repeatsAfterCrash,
+  QueueConfig.unattendedMs,
 ];
 
 /** Returns an error message if these configs need a higher feature level, otherwise null. */

@@ -84,6 +84,8 @@ const tailPoolFraction = 1 / 8;
 /** What a job holds of its entries, in the `background` pool. */
 const jobBytes = 8 * 1024 * 1024;
 const backoffMsMax = 60_000;
+/** With their backoffs, so many failures in a row take about half a minute, which outlasts a failover. */
+const lastingFailuresMin = 7;
 const purgeCheckMs = 1000;
 
 export class KeyIndexes implements PartitionFeature {
@@ -180,6 +182,17 @@ export class KeyIndexes implements PartitionFeature {
       if (led.reads.isLost(run)) unindexedOffsets += run.end - run.start;
       else bytes += run.bytes;
     return { unindexedOffsets, bytes, error: led.error };
+  }
+
+  /** The indexes whose jobs keep failing, with their last errors. */
+  failures(): { readonly slot: Slot; readonly error: string }[] {
+    const { led, queue } = this.#scheduler;
+    // A partition whose work is no longer due keeps its last error.
+    return [...led.values()].flatMap((each) =>
+      each.error !== null && each.failures >= lastingFailuresMin && (each.isBusy || queue.has(each))
+        ? { slot: each.slot, error: each.error }
+        : [],
+    );
   }
 
   #runsOf(slot: Slot): readonly KeyRun[] {

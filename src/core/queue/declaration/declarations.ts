@@ -67,6 +67,15 @@ export class Declarations {
 
   /** The topics in which the group has a hold. */
   heldBy(group: string): readonly string[] {
+    return this.#heldByGroup.get(group)?.map(({ name }) => name) ?? [];
+  }
+
+  /** The groups that have a hold in any topic. */
+  holders(): Iterable<string> {
+    return this.#heldByGroup.keys();
+  }
+
+  get #heldByGroup(): ReadonlyMap<string, readonly { readonly name: string }[]> {
     const { image } = this.#host;
     if (this.#held.index !== image.index) {
       const holds = [...image.topics()]
@@ -74,7 +83,7 @@ export class Declarations {
         .flatMap(({ name, holds }) => Array.from(holds.keys(), (holder) => ({ name, holder })));
       this.#held = { index: image.index, byGroup: Map.groupBy(holds, ({ holder }) => holder) };
     }
-    return this.#held.byGroup.get(group)?.map(({ name }) => name) ?? [];
+    return this.#held.byGroup;
   }
 
   /** Ends the holds of a group whose state was deleted. Calls `done` with NONE, or a code to retry. */

@@ -264,6 +264,7 @@ export class ShareFetches {
       if (loaded.isDropped) return this.#resolve(job, part);
     }
     loaded.usedAt = this.#host.now;
+    if (job.session.isTemporary) loaded.httpWorkerSeenAt = loaded.usedAt;
     if (!job.watched.has(loaded)) {
       job.watched.set(loaded, source);
       this.waiters.add(job, loaded);

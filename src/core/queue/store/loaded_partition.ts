@@ -47,9 +47,9 @@ type Response = Omit<
 >;
 /** The fields that loads and saves have in common. */
 type Header = Omit<ShareMessage<"share-load">, "kind" | "bootId" | "awaitsLastSave">;
-type Changes = Pick<ShareMessage<"share-save">, "state" | "pages">;
+type Changes = Pick<ShareMessage<"share-save">, "state" | "pages" | "acceptedCount">;
 
-const noChanges: Changes = { state: null, pages: [] };
+const noChanges: Changes = { state: null, pages: [], acceptedCount: -1 };
 
 const noConnection = -1;
 /** The cost of a load or save, including the coordinator's work if that is on this node. */
@@ -58,6 +58,9 @@ const requestCost = 200;
 const retryBackoffMs = 100;
 /** How long a load waits for the last save of the previous leader, which may be frozen or cut off. */
 const lastSaveWaitMs = 3000;
+
+/** A request to the coordinator that follows an HTTP worker's within this time was made for that worker. */
+const httpWorkerMs = 2000;
 
 function latestOf(pages: readonly StoredPage[]): StoredPage[] {
   return [...new Map(pages.map((page) => [page.id, page])).values()];
@@ -78,6 +81,10 @@ export class LoadedPartition {
   usedAt: number;
   /** When a fetch last had the coordinator confirm it, in monotonic ms. */
   confirmingSince = -Infinity;
+  /** When an HTTP worker last used it, in monotonic ms. */
+  httpWorkerSeenAt = -Infinity;
+  /** The jobs that workers have accepted since the last save. */
+  acceptedCount = 0;
   readonly #host: ShareHost;
   readonly #supplies: Supplies;
   /** Set together with `state`. */
@@ -294,7 +301,10 @@ export class LoadedPartition {
     const changed = state.takePages(now, partitions.clock.stamp);
     const removed = this.#stalePageIds.map((id) => ({ id, bytes: noBytes }));
     this.#stalePageIds = [];
+    const { acceptedCount } = this;
+    this.acceptedCount = 0;
     return {
+      acceptedCount,
       state: { ...stored, runs: [], packedRuns: packRuns(stored.runs), backoffs: summary },
       pages: removed.length === 0 ? changed : latestOf([...removed, ...changed]),
     };
@@ -457,6 +467,7 @@ export class LoadedPartition {
   #send(messageOf: (header: Header) => ShareMessage, done: (response: Response) => void): void {
     const { image, groups, partitions } = this.#host;
     const { group, owner, slot } = this;
+    const hasHttpWorker = this.#host.now < this.httpWorkerSeenAt + httpWorkerMs;
     const finish = (response: Response): void => {
       this.#endRequest();
       done(response);
@@ -473,7 +484,7 @@ export class LoadedPartition {
         const shard = groups.slotOf(group);
         if (shard === undefined) return;
         const fence = { leaderEpoch: this.#leaderEpoch, request: request.id };
-        const header = { group, owner, stateId: this.#stateId, ...fence };
+        const header = { group, owner, stateId: this.#stateId, hasHttpWorker, ...fence };
         partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, messageOf(header)));
         request.watch(image.leaderOf(shard));
       },
