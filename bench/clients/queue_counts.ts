@@ -57,7 +57,9 @@ try {
     }
     const times = await measure(client, server.pid);
     const all = times.map(rounded).join(", ");
-    console.log(`beside ${count} queues: ${rounded(median(times))} ms (${all}); target ${targetMs}`);
+    console.log(
+      `beside ${count} queues: ${rounded(median(times))} ms (${all}); target ${targetMs}`,
+    );
   }
 } finally {
   await server.dispose();

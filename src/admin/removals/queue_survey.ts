@@ -27,11 +27,17 @@ export type QueueSurvey = Awaited<ReturnType<typeof surveyQueue>>;
 /** `listed` is missing unless the share group exists, and `queue` unless it also has the topic. */
 export async function surveyQueue(host: RemovalHost, { topic, group }: QueueId) {
   const [{ queues, isComplete }, responses] = await Promise.all([
-    listQueues(host, topic),
+    listQueues(host, topic, false),
     host.eachNode(async (node) =>
       node.newestVersion("ListQueues") < 0
         ? []
-        : (await node.call("ListQueues", { name: group, includeRelated: false })).groups,
+        : (
+            await node.call("ListQueues", {
+              name: group,
+              includeRelated: false,
+              includeAges: false,
+            })
+          ).groups,
     ),
   ]);
   const listed = responses.flat().find(({ groupId }) => groupId === group);

@@ -31,7 +31,9 @@ async function metric(name: string, group: string): Promise<number | null> {
 
 async function reasonsOf(name: string): Promise<string[]> {
   const { reasons } = await client.admin.health();
-  return reasons.filter(({ message }) => message.includes(`queue ${name} `)).map(({ code }) => code);
+  return reasons
+    .filter(({ message }) => message.includes(`queue ${name} `))
+    .map(({ code }) => code);
 }
 
 test("queue monitoring: a queue that has never had a worker is reported everywhere, and blocks no probe", async () => {

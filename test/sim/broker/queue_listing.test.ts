@@ -79,7 +79,9 @@ test("queue listing: a node adds the dead letters that it leads and the redrives
 
 test("queue listing: a queue that has only a hold and configs, as after a mirror's failover, is counted", () => {
   const cluster = startQueue();
-  expect(configure(cluster, { [holdsConfig]: formatHold("g", "declared") }, 2, "t")).toBe(ErrorCode.NONE);
+  expect(configure(cluster, { [holdsConfig]: formatHold("g", "declared") }, 2, "t")).toBe(
+    ErrorCode.NONE,
+  );
   enqueue(cluster, 3);
   for (const name of [null, "g", "t"]) {
     const { groups } = ask(coordinatorOf(cluster), "ListQueues", { name });

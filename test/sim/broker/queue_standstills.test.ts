@@ -17,7 +17,7 @@ import {
   startQueue,
   Worker,
 } from "./share_requests.ts";
-import { leaderOf } from "./transaction_requests.ts";
+import { leaderOf, TestProducer } from "./transaction_requests.ts";
 
 const unattendedMs = 10_000;
 
@@ -179,9 +179,8 @@ test("standstill: health does not wait for a leader that does not respond", () =
 
 test("standstill: aborted records and their marker are no jobs", () => {
   const cluster = start();
-  const producer = new Transactional(cluster);
-  producer.write("aborted");
-  producer.end(false);
+  const producer = new TestProducer(cluster, 2);
+  expect([producer.produce(), producer.end("abort")]).toEqual([ErrorCode.NONE, ErrorCode.NONE]);
   pass(cluster);
   expect([problems(cluster), listed(cluster)?.oldestJobAgeMs]).toEqual([[], -1]);
 });

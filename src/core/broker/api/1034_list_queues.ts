@@ -105,7 +105,9 @@ function findQueues(broker: Broker, call: ListCall, shard: Shard | null, id: str
   const topics = all.filter((topic) => access.isVisible(call, "Topic", topic.name));
   if (name !== null && name !== id && !topics.some((topic) => topic.name === name)) return [];
   const stored = queuePartitions(broker, shard, id, held);
-  return [{ id, shard, memberCount: group?.members.size ?? 0, topics, topicCount: all.length, stored }];
+  return [
+    { id, shard, memberCount: group?.members.size ?? 0, topics, topicCount: all.length, stored },
+  ];
 }
 
 /** `groups` is null for all of them, here and below. */
