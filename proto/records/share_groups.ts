@@ -42,6 +42,7 @@ export const deliveryState = {
   deletedCount: int64.tag(1),
   backoffs: struct({ count: int32, end: int64 }).nullable().default(null).tag(2),
   locks: array({ from: int64, to: int64, holder: string }).tag(3),
+  errors: array({ text: string, offsets: array(int64) }).tag(5),
   ordered: struct({
     scanOffset: int64,
     unfinished: int64,

@@ -38,4 +38,5 @@ export { lagFindingCodes } from "./lag_rules.ts";
 export * from "./partition_map.ts";
 export * from "./topics.ts";
 export * from "./transactions.ts";
+export { withPortableHeaders } from "../wire/redriven_jobs.ts";
 export { headersDroppedFor } from "../wire/job_options.ts";

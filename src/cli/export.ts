@@ -4,7 +4,7 @@
 import { createWriteStream } from "node:fs";
 import { finished } from "node:stream/promises";
 import { setTimeout as sleep } from "node:timers/promises";
-import { mayHaveErasures } from "../admin/admin.ts";
+import { mayHaveErasures, withPortableHeaders } from "../admin/admin.ts";
 import {
   type Assignment,
   type Client,
@@ -80,7 +80,7 @@ class RecordExport {
     const { offset, timestamp } = record;
     const head = { topic, partition, partitionCount, offset, timestamp };
     this.count += 1;
-    return `${formatExportLine({ ...head, ...this.#schemas.fieldsOf(record) }, record)}\n`;
+    return `${formatExportLine({ ...head, ...this.#schemas.fieldsOf(record) }, withPortableHeaders(record))}\n`;
   }
 
   async write(

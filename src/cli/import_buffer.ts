@@ -12,6 +12,7 @@ import { assert } from "../base/assert.ts";
 import { calendar } from "../calendar/calendar.ts";
 import type { Client, Producer, ProducerOptions } from "../client/client.ts";
 import { delayTopicOf } from "../contracts/log/delays.ts";
+import { RedriveHeader } from "../contracts/log/jobs.ts";
 import { copiedMarkerOf, numberAt, RecordList, unset } from "../record_codec/record_codec.ts";
 import { addLine, type Location } from "./lines.ts";
 
@@ -38,6 +39,9 @@ export class ImportBuffer {
   readonly #erasureHost: ErasureHost;
   /** They follow all of `#records`, and must be stored before any further record. */
   #markers: CopiedMarker[] = [];
+  readonly #client: Client;
+  /** The copy of a dead job, which needs a batch of its own. It follows all of `#records` too. */
+  #copy: Parameters<Client["sendRedriven"]> | null = null;
   /** Markers follow each other, and can share their batches until another line comes. */
   #lineAfterMarkers: Parameters<ImportBuffer["add"]> | null = null;
 
@@ -49,6 +53,7 @@ export class ImportBuffer {
       timesOutOnlyIfStalled: true,
     });
     this.#delayProducer = client.producer(options);
+    this.#client = client;
     this.#topic = topic;
     this.#erasureHost = client.erasureHost(topic);
   }
@@ -61,6 +66,7 @@ export class ImportBuffer {
     return (
       this.#waitingBytes >= bytesMax ||
       this.#markers.length >= countMax ||
+      this.#copy !== null ||
       this.#lineAfterMarkers !== null
     );
   }
@@ -87,6 +93,15 @@ export class ImportBuffer {
       this.#waitingBytes += line.length;
       records.truncate(index, sideBytes);
       return timestamp;
+    } else if (records.hasHeader(index, RedriveHeader.group)) {
+      const own = numberAt(records.partitions, index);
+      const record = {
+        ...this.#recordAt(index),
+        timestamp: timestamp === unset ? Date.now() : timestamp,
+      };
+      this.#copy = [this.#topic, own === unset ? undefined : own, record];
+      records.truncate(index, sideBytes);
+      return timestamp;
     }
     records.removeHeaders(index, headersDroppedFor.sameJob);
     if (records.side.position >= bytesMax || records.count >= countMax) this.#send();
@@ -94,15 +109,19 @@ export class ImportBuffer {
     return timestamp;
   }
 
-  #addWaiting(index: number, delayed: object): void {
-    const own = numberAt(this.#records.partitions, index);
+  #recordAt(index: number) {
     const view = this.#records.recordAt(index);
-    const record = {
+    return {
       ...view,
       key: view.key?.slice() ?? null,
       value: view.value?.slice() ?? null,
       headers: view.headers.map(({ key, value }) => ({ key, value: value?.slice() ?? null })),
     };
+  }
+
+  #addWaiting(index: number, delayed: object): void {
+    const own = numberAt(this.#records.partitions, index);
+    const record = this.#recordAt(index);
     const scope = { calendar, now: Date.now() };
     const restored = restoreWaiting(record, delayed, own === unset ? undefined : own, scope);
     assert(typeof restored !== "string", "the line has been checked");
@@ -114,10 +133,18 @@ export class ImportBuffer {
     this.#send();
     await this.#producer.flush();
     await this.#flushMarkers();
+    await this.#flushCopy();
     const waiting = this.#waiting;
     [this.#waiting, this.#waitingBytes] = [[], 0];
     for (const record of waiting) this.#delayProducer.enqueue(record, this.#onRestored);
     await this.#delayProducer.flush();
+  }
+
+  async #flushCopy(): Promise<void> {
+    const copy = this.#copy;
+    this.#copy = null;
+    if (copy === null || this.failure !== null) return;
+    await this.#client.sendRedriven(...copy).then(() => this.#onDelivery(null), this.#onDelivery);
   }
 
   async #flushMarkers(): Promise<void> {

@@ -238,6 +238,11 @@ export class Client implements AsyncDisposable {
     return keepUntilClosed(this.#consumers, new Consumer(this.#network, assignments, options));
   }
 
+  /** For an import. @internal */
+  sendRedriven(...copy: Parameters<ConditionalWrites["sendRedriven"]>): Promise<void> {
+    return this.#conditional.sendRedriven(...copy);
+  }
+
   /** For the CLI, which erases many keys at once and imports markers. @internal */
   erasureHost(topic: string): ErasureHost {
     return erasureHostOf(

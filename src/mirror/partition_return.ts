@@ -23,6 +23,7 @@ import {
   batchHeaderBytes,
   batchProducerId,
 } from "../wire/batch.ts";
+import { withPortableHeaders } from "../wire/redriven_jobs.ts";
 import { buildBatch } from "../wire/records.ts";
 import type { Clusters, OffsetRange } from "./cluster.ts";
 import { isOutboxKey, targetOf } from "../contracts/log/delays.ts";
@@ -146,9 +147,10 @@ export class PartitionReturn implements PartitionId {
         // Their records go back with the target.
         if (targetOf(this.topic) !== null && isOutboxKey(record.key)) continue;
         const size = recordBytes(record);
-        // A bit in the header of their batch makes records erasure markers.
-        if (bytes + size > room || record.erased !== records[0]?.erased) await flush();
-        records.push(record);
+        // A bit in the header of their batch makes records erasure markers, or one record a dead job's copy.
+        const isAlone = record.redriven ?? records[0]?.redriven;
+        if (bytes + size > room || record.erased !== records[0]?.erased || isAlone) await flush();
+        records.push(record.redriven ? withPortableHeaders(record) : record);
         bytes += size;
         isCompressed ||= batchCodec(fetched.batch) !== Codec.none;
       }
@@ -170,7 +172,8 @@ export class PartitionReturn implements PartitionId {
     const commit = { topic, partition, offset: -1, metadata };
     await commitOffsets(destination.network, rollbackGroup, [commit], { id: "", epoch: -1 });
 
-    const attributes = elementAt(records, 0).erased ? Attribute.erases : 0;
+    const { erased, redriven } = elementAt(records, 0);
+    const attributes = (erased ? Attribute.erases : 0) | (redriven ? Attribute.redriven : 0);
     const plain = buildBatch(records, {
       producerId,
       producerEpoch: 0,
@@ -179,8 +182,7 @@ export class PartitionReturn implements PartitionId {
     });
     // Every client reads gzip, but zstd compresses better.
     let batch = compressBatch(plain, isCompressed ? "gzip" : "none");
-    if (batch.length > this.#setup.batchBytesMax && attributes === 0)
-      batch = compressBatch(plain, "zstd");
+    if (batch.length > this.#setup.batchBytesMax && !erased) batch = compressBatch(plain, "zstd");
     const partitions = [{ index: partitionIndex(partition), records: batch }];
     const topics = [{ name: topic, topicId: noTopicId, partitions }];
     const { baseOffset } = await atLeader(source.network, this, async (node) => {

@@ -116,6 +116,13 @@ export class RecordList {
     if (kept.length < headers.length) this.#setHeaders(index, kept);
   }
 
+  hasHeader(index: number, name: string): boolean {
+    const encoded = this.fieldAt(index, headersColumn);
+    if (encoded === null) return false;
+    const searched = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length);
+    return searched.includes(name) && decodeHeaders(encoded).some(({ key }) => key === name);
+  }
+
   /** Sets a field of the next record to `bytes[start..end)`. It copies them unless they are the source. */
   setField(column: Column, bytes: Uint8Array, start: number, end: number): void {
     if (bytes === this.#source) return this.#setRange(this.count, column, start, end - start);

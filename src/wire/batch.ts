@@ -321,6 +321,8 @@ export class RecordCursor {
   readonly skipsHeaders: boolean;
   /** Whether the batch's records are erasure markers. */
   readonly erases: boolean;
+  /** Whether its one record is the copy that a redrive has appended. */
+  readonly isRedriven: boolean;
   readonly #header: DataView;
   readonly #varints = new Varints();
 
@@ -338,6 +340,8 @@ export class RecordCursor {
     this.#varints.reset(records);
     this.count = batchRecordsCount(this.#header, 0);
     this.erases = (batchAttributes(this.#header, 0) & Attribute.erases) !== 0;
+    this.isRedriven =
+      this.count === 1 && (batchAttributes(this.#header, 0) & Attribute.redriven) !== 0;
   }
 
   get offset(): number {

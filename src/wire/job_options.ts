@@ -10,13 +10,18 @@ import {
   JobHeader,
   jobIdBytesMax,
   priorityLast,
+  RedriveHeader,
 } from "../contracts/log/jobs.ts";
 import { retryDelayMsMax } from "../contracts/log/share.ts";
 import { decimalAt, textOf } from "./delayed_records.ts";
 import type { RecordHeader } from "./records.ts";
 
-/** These say how one send relates to the other jobs of its ID, so they are wrong for any later write. */
-const ofOneSend: readonly string[] = [JobHeader.ifExists, DelayHeader.after];
+/** These say how one send relates to other jobs and queues, so they are wrong for any later write. */
+const ofOneSend: readonly string[] = [
+  JobHeader.ifExists,
+  DelayHeader.after,
+  ...Object.values(RedriveHeader),
+];
 
 /**
  * The headers that a copy must lack. An import, an upload, a redrive and a forward write the `sameJob` again,

@@ -7,6 +7,7 @@ import { viewOf } from "../base/arrays.ts";
 import { Attribute } from "../contracts/log/batch_summary.ts";
 import { batchAttributes, batchEndOffset, batchProducerEpoch, batchProducerId } from "./batch.ts";
 import { buildBatch, readBatch } from "./records.ts";
+import { isRedrivenBatch } from "./redriven_jobs.ts";
 import { isRejected } from "./rejection.ts";
 
 /** The `isolation_level` of Fetch and ListOffsets, by the name in Kafka's consumer config. */
@@ -62,7 +63,11 @@ export class BatchFilter {
   readonly #upcoming: AbortedTransaction[];
   readonly #abortedProducers = new Set<number>();
 
-  constructor(aborted: readonly AbortedTransaction[] | null) {
+  readonly #skipsRedriven: boolean;
+
+  /** A consumer group `skipsRedriven`, because it has had those records before (ADR 437). */
+  constructor(aborted: readonly AbortedTransaction[] | null, skipsRedriven = false) {
+    this.#skipsRedriven = skipsRedriven;
     this.#upcoming = aborted?.toSorted((a, b) => b.firstOffset - a.firstOffset) ?? [];
   }
 
@@ -70,7 +75,8 @@ export class BatchFilter {
   accept(view: DataView, at: number): boolean {
     const attributes = batchAttributes(view, at);
     const isControl = (attributes & Attribute.control) !== 0;
-    if ((attributes & Attribute.transactional) === 0) return !isControl;
+    if ((attributes & Attribute.transactional) === 0)
+      return !isControl && !(this.#skipsRedriven && isRedrivenBatch(view, at));
     const end = batchEndOffset(view, at);
     const started = this.#upcoming.findLastIndex(({ firstOffset }) => firstOffset >= end) + 1;
     for (const { producerId } of this.#upcoming.splice(started))

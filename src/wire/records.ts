@@ -42,6 +42,8 @@ export interface StoredRecord extends Required<NewRecord> {
   readonly offset: number;
   /** Only an erasure marker has this field. */
   readonly erased?: true;
+  /** Only the copy of a dead job has this field. */
+  readonly redriven?: true;
 }
 
 /** Batch header fields. By default the batch is neither idempotent nor transactional. */
@@ -251,7 +253,8 @@ export function recordAt(cursor: RecordCursor, records: Uint8Array): StoredRecor
     value: cursor.hasValue ? records.subarray(cursor.valueStart, cursor.valueEnd) : null,
     headers: headersAt(cursor, records),
   };
-  return cursor.erases ? { ...record, erased: true } : record;
+  if (cursor.erases) return { ...record, erased: true };
+  return cursor.isRedriven ? { ...record, redriven: true } : record;
 }
 
 export function headersAt(cursor: RecordCursor, records: Uint8Array): RecordHeader[] {

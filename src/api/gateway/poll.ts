@@ -108,6 +108,8 @@ export class Poll {
   isAtEnd = false;
   /** The bytes of all batches that pages were cut from, after decompression, or that a leader skipped. */
   scannedBytes = 0;
+  /** See `BatchFilter`. */
+  skipsRedriven = false;
   /** With a key and one partition: lets the leader leave out all but about this many last records. */
   keyLast = 0;
   /** The offset below which it has done so. */
@@ -353,7 +355,10 @@ export class Poll {
     this.#ends = all.map(({ partition, end }) => [partition, end]);
     const fetched = all.filter(({ records }) => records.length > 0);
     this.#fetchedBytes = fetched.reduce((sum, { records }) => sum + records.length, 0);
-    this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
+    this.#unread = fetched.map((each) => ({
+      ...each,
+      filter: new BatchFilter(each.aborted, this.skipsRedriven),
+    }));
   }
 
   /** Copies the header of the batch at the position of a single partition; empty at the end of the log. */

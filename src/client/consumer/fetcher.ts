@@ -42,6 +42,8 @@ interface FetcherOptions extends Omit<ConsumerOptions, keyof RetryOptions | "onO
   readonly bufferBytes?: number;
   /** A partition is not fetched while it buffers this much. Default: no limit. */
   readonly partitionBufferBytes?: number;
+  /** See `BatchFilter`. */
+  readonly skipsRedriven?: boolean;
 }
 
 /** Partitions that share one request: ListOffsets if the purpose is "admin", or else Fetch. */
@@ -95,6 +97,7 @@ export class Fetcher {
     this.#onChange = onChange;
     this.#purpose = options.untilEnd ? "fetch" : `fetch ${crypto.randomUUID()}`;
     this.#options = {
+      skipsRedriven: options.skipsRedriven ?? false,
       untilEnd: options.untilEnd ?? false,
       onOutOfRange: options.onOutOfRange ?? "throw",
       maxWaitMs: options.maxWaitMs ?? 500,
@@ -355,7 +358,7 @@ export class Fetcher {
     try {
       const epoch = partition.append(
         response.records,
-        new BatchFilter(response.abortedTransactions),
+        new BatchFilter(response.abortedTransactions, this.#options.skipsRedriven),
       );
       if (this.#copysets.isStale(partition, epoch)) this.#refresh(partition.topic);
     } finally {

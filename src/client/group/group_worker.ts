@@ -80,7 +80,7 @@ export class GroupWorker {
     const onOutOfRange = options.onOutOfRange ?? "stop-at-gap";
     const fetcher = new Fetcher(
       network,
-      { ...options, onOutOfRange, bufferBytes, partitionBufferBytes },
+      { ...options, onOutOfRange, bufferBytes, partitionBufferBytes, skipsRedriven: true },
       this.#retries,
       (changed) => this.#schedule(changed.flatMap(({ key }) => this.#owned.get(key)?.worker ?? [])),
     );

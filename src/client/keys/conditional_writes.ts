@@ -1,4 +1,5 @@
-// Sends the records that depend on the version of their key (ADR 237), and erasure markers (ADR 420).
+// Sends the records that depend on the version of their key (ADR 237), erasure markers (ADR 420), and the copies
+// of dead jobs in an import (ADR 437).
 //
 // They do not go through the producer, whose batches in flight would all fail with one conflict. Each
 // partition has a lane with its own producer ID and one batch in flight, which concurrent writes of
@@ -20,6 +21,7 @@ import { apis } from "../../wire/apis.ts";
 import { buildErasureBatch } from "../../wire/erasure_markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { digestOfKey } from "../../wire/record_keys.ts";
+import { buildRedrivenBatch } from "../../wire/redriven_jobs.ts";
 import { requestOwnRules } from "../../wire/record_validation.ts";
 import { type BatchOptions, buildBatch, type NewRecord } from "../../wire/records.ts";
 import { activeNow } from "../network/clock.ts";
@@ -37,6 +39,7 @@ import { keyOf, leaderOf, type PartitionId } from "../consumer/offsets.ts";
 import { type Identity, recordBytes, sequenceAfter } from "../producer/partition_queue.ts";
 import { defaultDeliveryTimeoutMs } from "../producer/producer_options.ts";
 import { newIdentity } from "../producer/producer_sender.ts";
+import { compressBatch } from "../records/compression.ts";
 import { copyRecord, type Delivered, newRecord, type OutgoingRecord } from "../records/records.ts";
 import { withTraceHeaders } from "../records/tracing.ts";
 
@@ -50,7 +53,7 @@ export interface Versioned extends Delivered {
 interface Write {
   readonly record: NewRecord;
   readonly keyDigest: number;
-  /** Null for an erasure marker. */
+  /** Null for an erasure marker and a copy. */
   readonly version: KeyVersion | null;
   readonly deadline: number;
   /** How often the leader could not decide. */
@@ -93,6 +96,25 @@ export class ConditionalWrites {
     );
     const marker = { key, value: null, timestamp: Date.now() };
     return (await this.#track(lane.add(marker, digestOfKey(key), null))).offset;
+  }
+
+  /** Stores a record with the headers of a redrive as such a copy. @throws the errors of `Producer.send`. */
+  async sendRedriven(
+    topic: string,
+    partition: number | undefined,
+    record: Required<NewRecord>,
+  ): Promise<void> {
+    const { length } = (await this.#network.topic(topic)).partitions;
+    const id = {
+      topic,
+      partition: partition ?? (record.key ? partitionOfKey(record.key, length) : 0),
+    };
+    const lane = this.#lanes.getOrInsertComputed(
+      `${keyOf(id)} copies`,
+      () => new Lane(this.#network, id),
+    );
+    // Writes with the same digest never share a batch.
+    await this.#track(lane.add(record, 0, null));
   }
 
   #track(sent: Promise<Versioned>): Promise<Versioned> {
@@ -313,6 +335,11 @@ function batchOf(writes: readonly Write[], producer: BatchOptions): Uint8Array {
   const records = writes.map(({ record }) => record);
   const { version, record } = elementAt(writes, 0);
   if (version !== null) return buildBatch(records, producer);
+  // Only a copy has headers.
+  if (record.headers !== undefined) {
+    const batch = buildRedrivenBatch(record, producer);
+    return batch.length > batchBytesTarget ? compressBatch(batch, "zstd") : batch;
+  }
   const keys = records.flatMap(({ key }) => key ?? []);
   return buildErasureBatch(keys, record.timestamp, producer);
 }

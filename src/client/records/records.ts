@@ -58,9 +58,11 @@ export interface ConsumedRecord {
    * marker that is sent again is an ordinary record, and erases nothing.
    */
   readonly erased?: true;
+  /** It is a dead job that was sent back to one queue. Consumer groups and other queues pass over it. */
+  readonly redriven?: true;
 }
 
-/** A consumed record that is sent again also has an `offset`, and can have `erased`. */
+/** A consumed record that is sent again also has an `offset`, and can have `erased` or `redriven`. */
 const recordFields = new Set(["topic", "key", "value", "headers", "partition", "timestamp"]);
 const encoder = new TextEncoder();
 /** For a short string, each is at least three times as fast as the other on its runtime. */
@@ -97,7 +99,7 @@ export function newRecord(record: OutgoingRecord): NewRecord {
   if (typeof record !== "object" || record === null)
     throw invalid("fields", "in an object", record);
   for (const name in record)
-    if (!recordFields.has(name) && name !== "offset" && name !== "erased")
+    if (!recordFields.has(name) && name !== "offset" && name !== "erased" && name !== "redriven")
       throw unknownOption("send", name, [...recordFields]);
   const { topic, partition, headers } = record;
   if (typeof topic !== "string") throw invalid("topic", "a string", topic);

@@ -56,6 +56,8 @@ export const Attribute = {
   transactional: 16,
   control: 32,
   deleteHorizon: 64,
+  /** Pyralog's own: its one record is a dead job's copy for one queue (wire/redriven_jobs.ts). */
+  redriven: 0x2000,
   /** Pyralog's own: each record erases the earlier records of its key (wire/erasure_markers.ts). */
   erases: 0x4000,
 } as const;

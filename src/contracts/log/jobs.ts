@@ -17,6 +17,14 @@ export const JobHeader = {
   backoffMs: "pyralog-backoff-ms",
 } as const;
 
+/** The headers of the copy that a redrive appends (wire/redriven_jobs.ts). */
+export const RedriveHeader = {
+  /** The group of the queue that runs it. */
+  group: "pyralog-redrive",
+  /** The offset of the record that has died. If it is negative, it counts back from the copy's offset. */
+  source: "pyralog-redrive-of",
+} as const;
+
 export const ifExistsValues = ["skip", "rerun", "replace"] as const;
 export type IfExists = (typeof ifExistsValues)[number];
 

@@ -86,6 +86,12 @@ export interface StoredLock {
   readonly holder: string;
 }
 
+/** Different errors, each with the offsets of the jobs that have it. */
+export type StoredErrors = readonly {
+  readonly text: string;
+  readonly offsets: readonly number[];
+}[];
+
 /** What survives a failover of one group's partition. No record in it is acquired. */
 export interface DeliveryState {
   /** Every record below it is finished. -1 until the leader has applied share.auto.offset.reset. */
@@ -107,6 +113,8 @@ export interface DeliveryState {
   readonly backoffs?: { readonly count: number; readonly end: number } | null;
   /** Only in a leader's last save, unless the queue repeats no job. `runs` has these records as available. */
   readonly locks?: readonly StoredLock[];
+  /** Of the failed jobs that are in no page of backoffs. Empty below feature level 11. */
+  readonly errors?: StoredErrors;
   /** If set, `runs` only marks the records that were finished before the group became ordered, or cleared. */
   readonly ordered?: OrderedState | null;
   /** Set in a tracked queue (ADR 300), whose `ordered` has its scan offset, its counts and its active jobs. */

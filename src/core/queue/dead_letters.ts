@@ -147,7 +147,9 @@ export class DeadLetters {
 
   /** Writes one batch. Returns null, or why it failed. */
   *#write(loaded: LoadedPartition, state: Selector): Steps<string | null> {
-    let pending = state.archiving(deadLettersPerBatchMax);
+    let pending = state
+      .archiving(deadLettersPerBatchMax)
+      .map((job) => ({ ...job, failure: job.failure || state.errors.at(job.offset) }));
     yield* waitFor<number>((done) => loaded.sync(done));
     const name = loaded.rules.deadLetterTopic;
     const { image } = this.#host;

@@ -71,7 +71,7 @@ export interface DeadLetter {
   /** False if the record was deleted before the job died. */
   readonly hasJob: boolean;
   /** "orphaned" means that its topic was deleted, and "handled" that a redrive has examined it. */
-  state: "pending" | "orphaned" | "handled";
+  state: "pending" | "orphaned" | "handled" | "deleted";
 }
 
 export interface Settings {
@@ -387,9 +387,11 @@ export function finishedJobs({ rows }: Queue): Row[] {
   return rows.filter((row) => !isUnfinished(row) && row.record?.isDeleted === false);
 }
 
-/** The dead jobs of a queue are its dead letters that no redrive has examined. */
+const isOver = ({ state }: DeadLetter): boolean => state === "handled" || state === "deleted";
+
+/** The dead jobs of a queue are its dead letters that no redrive has examined, and that were not deleted. */
 export function deadJobs(topic: Topic, { group }: Queue): DeadLetter[] {
-  return topic.deadLetters.filter((each) => each.group === group && each.state !== "handled");
+  return topic.deadLetters.filter((each) => each.group === group && !isOver(each));
 }
 
 /** Delayed jobs and schedules belong to the topic, so all of its queues see them canceled. */
@@ -431,16 +433,34 @@ export function reject(topic: Topic, queue: Queue, selection: Selection, reason:
   return rows.length;
 }
 
+/** `error` stands for the positions of the listed jobs that have it. */
+export type DeadSelection = Selection & { readonly error?: string | undefined };
+
+/** Only a dead letter with its job has an ID and a key. A position selects every dead letter of its record. */
+function selectDead(topic: Topic, queue: Queue, { error, ...selection }: DeadSelection) {
+  const letters = deadJobs(topic, queue);
+  const listed = letters.filter((each) => each.error === error).map(({ record }) => record);
+  if (error !== undefined) return letters.filter(({ record }) => listed.includes(record));
+  if ((selection.id ?? selection.key) === undefined) return letters;
+  return letters.filter(({ record, hasJob }) => hasJob && isSelected(record.job, selection));
+}
+
+/** Returns the number of deleted jobs. The outcomes of their IDs stay. */
+export function deleteDead(topic: Topic, queue: Queue, selection: DeadSelection): number {
+  const letters = selectDead(topic, queue, selection);
+  for (const letter of letters) letter.state = "deleted";
+  return letters.length;
+}
+
 /**
  * Sends dead jobs back to their own queue, and returns their values. A record that has died twice is sent
  * once. The jobs of different keys may be sent in any order, so the caller gives the order.
  */
-export function redrive(topic: Topic, queue: Queue, key: string | undefined, order: number[]) {
+export function redrive(topic: Topic, queue: Queue, selection: DeadSelection, order: number[]) {
   const own = topic.deadLetters.filter(({ group }) => group === queue.group);
   const jobs: Job[] = [];
-  for (const letter of deadJobs(topic, queue)) {
+  for (const letter of selectDead(topic, queue, selection)) {
     const { record, hasJob, state } = letter;
-    if (key !== undefined && !(hasJob && record.job.key === key)) continue;
     const isRepeat = own.some((each) => each.record === record && each.state === "handled");
     if (hasJob && state === "pending" && !isRepeat) jobs.push(copyOf(record.job));
     letter.state = "handled";

@@ -3,7 +3,6 @@
 
 import * as fc from "fast-check";
 import { until } from "../../harness/until.ts";
-import { baseOf } from "../../node/registry/http.ts";
 import * as model from "./model.ts";
 import {
   errorOf,
@@ -321,24 +320,5 @@ export const retryAll = fc.tuple(vias, groups).map(([via, group]) =>
       return Number(/\d+/.exec(await system.cli(["group", "retry", group])));
     },
     apply: (_, queue) => model.retryAll(queue),
-  }),
-);
-
-/** Its result is the values that the topic has gained. */
-export const redrive = fc.tuple(vias, groups, sometimes(keys, 3)).map(([via, group, key]) =>
-  queueStep(`${via === "cli" ? via : "http"}: ${group}.redrive(${show({ key })})`, group, {
-    isEnabled: (topic, queue) => model.deadJobs(topic, queue).length > 0,
-    async run(system) {
-      const before = await system.read();
-      const url = baseOf(system.deployment.server);
-      const flags = ["--http", url, "--yes", ...(key ? ["--key", key] : [])];
-      if (via === "cli") await system.cli(["group", "redrive", group, ...flags]);
-      else await system.http("POST", `/groups/${group}/redrive`, { key });
-      return (await system.read())
-        .filter((record) => !before.some((old) => Bun.deepEquals(old, record)))
-        .map(({ value }) => value);
-    },
-    apply: (topic, queue, actual) =>
-      model.redrive(topic, queue, key, Array.isArray(actual) ? actual : []),
   }),
 );

@@ -2,6 +2,7 @@
 
 import * as fc from "fast-check";
 import type { Steps, Subject } from "../harness/subject.ts";
+import * as deadJobs from "./dead_job_steps.ts";
 import { openDifferences } from "./open_differences.ts";
 import { newTopic } from "./model.ts";
 import * as operator from "./operations.ts";
@@ -60,7 +61,9 @@ const lines = weighted<Line>(
   [100, steps.retry],
   [50, steps.reject],
   [100, steps.retryAll],
-  [80, steps.redrive],
+  [80, deadJobs.redrive],
+  [30, deadJobs.deleteDead],
+  [30, deadJobs.concurrent],
   [90, concurrent],
   [50, operator.declare],
   [4, operator.declareForAnotherTopic],

@@ -12,7 +12,7 @@ const sorted = <T>(list: readonly T[]): T[] =>
 const numberOf = (value: unknown) => (value === undefined || value === null ? null : Number(value));
 
 /** The client adds the class to a handler's error, and has its own words for a timeout and a postponement. */
-function errorTextOf(text: string | null | undefined): string | null {
+export function errorTextOf(text: string | null | undefined): string | null {
   if (!text || text.startsWith("postponed")) return null;
   return /error \d+|no outcome/.exec(text)?.[0] ?? (/time/.test(text) ? "timeout" : text);
 }
@@ -36,6 +36,17 @@ function statusOf(queue: model.Queue, row: model.Row | model.DelayedJob): Status
   const { attempts } = model.rulesOf(queue, row.job);
   const stored = record?.isDeleted === false ? value : null;
   return summarize({ state, value: stored, id, attempt, attempts, error, result: resultOf(value) });
+}
+
+/**
+ * A queue without tracking counts offsets that it has not read. So it counts a copy for another queue until
+ * a worker's fetch has passed that (docs/reference/queues.md).
+ */
+function withoutUnreadCopies(topic: model.Topic, queue: model.Queue, count: number): number {
+  if (queue.settings.trackJobs) return count;
+  const copies = topic.records.filter(({ onlyFor }) => (onlyFor ?? queue.group) !== queue.group);
+  const excess = count - queue.rows.filter(model.isUnfinished).length;
+  return count - Math.max(0, Math.min(excess, copies.length));
 }
 
 function viewsOf(group: string): QueueView[] {
@@ -101,7 +112,7 @@ function viewsOf(group: string): QueueView[] {
     }),
     view("counts", {
       lags: true,
-      async read(system, via) {
+      async read(system, via, topic, queue) {
         const summaries =
           via === "client"
             ? await system.admin.queues.describe(group)
@@ -118,7 +129,8 @@ function viewsOf(group: string): QueueView[] {
           concurrencyPerKey,
           repeatAfterCrash: summaries[0].repeatAfterCrash,
         };
-        return { waiting, delayed, running, retrying, dead, isPaused, settings };
+        const own = withoutUnreadCopies(topic, queue, waiting + running) - running;
+        return { waiting: own, delayed, running, retrying, dead, isPaused, settings };
       },
       expected: (topic, queue) => ({
         waiting: queue.rows.filter(model.isUnfinished).length - queue.running.length,
@@ -151,12 +163,16 @@ function viewsOf(group: string): QueueView[] {
     listing("done", inState("done")),
     listing("canceled", inState("canceled")),
     view("jobs(dead)", {
-      needsTracking: true,
       read: async (system, via) =>
+        sorted((await system.list(via, group, { state: "dead" })).map(summarize)),
+      expected: (topic, queue) =>
         sorted(
-          (await system.list(via, group, { state: "dead" })).map(({ error }) => errorTextOf(error)),
+          model
+            .deadJobs(topic, queue)
+            .map(({ record, hasJob, error }) =>
+              summarize({ state: "dead", value: hasJob ? record.job.value : null, error }),
+            ),
         ),
-      expected: (topic, queue) => sorted(model.deadJobs(topic, queue).map(({ error }) => error)),
     }),
     view(`jobs(key=${keyNames[0]})`, {
       read: async (system, via) =>
@@ -176,13 +192,13 @@ function viewsOf(group: string): QueueView[] {
     view("metrics", {
       lags: true,
       interval: 3,
-      async read(system) {
+      async read(system, _, topic, queue) {
         const { body } = await system.deployment.http("GET", "/metrics");
         const line = new RegExp(
           `^pyralog_share_group_lag\\{group="${group}",topic="${topicName}"\\} (\\d+)`,
           "m",
         );
-        return { lag: Number(line.exec(body)?.[1] ?? 0) };
+        return { lag: withoutUnreadCopies(topic, queue, Number(line.exec(body)?.[1] ?? 0)) };
       },
       expected: (_, queue) => ({ lag: queue.rows.filter(model.isUnfinished).length }),
     }),

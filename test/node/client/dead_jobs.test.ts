@@ -112,6 +112,50 @@ test("dead jobs: queues that share a dead-letter topic each have their own list 
   expect(await node().client.admin.groups.deadLetters(second.group)).toMatchObject({ count: 1 });
 });
 
+test.each(["producer", "zstd"])(
+  "dead jobs: only their own queue runs them again (compression.type=%s)",
+  async (compression) => {
+    const { client } = node();
+    const topic = node().newName();
+    const queueOf = (name: string) => client.queue<number>(topic, { group: `${topic}-${name}` });
+    const own = queueOf("own");
+    await own.declare({ partitions: 1, configs: { "compression.type": compression } });
+    const kinds = { plain: {}, ordered: { orderBy: "key" }, tracked: { trackJobs: true } } as const;
+    for (const [name, settings] of Object.entries(kinds)) await queueOf(name).declare(settings);
+    for (const n of range(3)) await own.send(n, { key: "a" });
+    await fail(own);
+    await own.redrive({ all: true });
+    await own.send(3, { key: "a" });
+    expect(await run(own)).toEqual([0, 1, 2, 3]);
+    for (const name of Object.keys(kinds)) expect(await run(queueOf(name))).toEqual([0, 1, 2, 3]);
+
+    const consumed: unknown[] = [];
+    const options = { from: "earliest", untilEnd: true } as const;
+    await client
+      .topic(topic)
+      .consume(`${topic}-client`, ({ value }) => consumed.push(value), options);
+    const poll = { topic, from: "earliest", waitMs: 5000 };
+    const polled = (await node().http("POST", `/v1/groups/${topic}-http/poll`, poll)).body.records;
+    expect([consumed, polled.map(({ value }: { value: number }) => value)]).toEqual([
+      range(4),
+      range(4),
+    ]);
+    const { records } = (await node().http("GET", `/v1/topics/${topic}/records?from=earliest`))
+      .body;
+    expect(records[3].headers).toContainEqual({ key: "pyralog-redrive", value: own.group });
+  },
+);
+
+test("dead jobs: a retried job replaces its own outcome, and not that of a newer job", async () => {
+  const queue = await failedQueue(2, { trackJobs: true });
+  await queue.send(7, { id: "job-1" });
+  await run(queue);
+  await queue.redrive({ all: true });
+  expect(await run(queue)).toEqual([0, 1]);
+  expect(await queue.lookUp({ id: "job-0" })).toMatchObject({ state: "done", value: 0 });
+  expect(await queue.lookUp({ id: "job-1" })).toMatchObject({ state: "done", value: 7 });
+});
+
 test("dead jobs: a list needs a worker's permissions, and the actions need more", async () => {
   const server = await Server.start({ node: saslSettings });
   try {

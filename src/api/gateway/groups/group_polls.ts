@@ -148,6 +148,7 @@ async function attempt(poll: GroupPoll): Promise<Outcome> {
   const isNew = starts.values().every((offset) => offset < 0);
   if (isNew && poll.from === "latest" && (await beginAtEnd(poll))) return "retry";
   const reader = new Poll(session, topic, new Map(starts), fetchBytes, true, poll.isolation);
+  reader.skipsRedriven = true;
   try {
     return await claim(poll, starts, await read(poll, starts, reader));
   } finally {

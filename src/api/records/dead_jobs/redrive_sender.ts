@@ -11,11 +11,13 @@ import {
 } from "../../../base/ids.ts";
 import { compressedWhole } from "../../../contracts/host/node_contract.ts";
 import { DeadLetterHeader, isDeadLetterHeader } from "../../../contracts/log/share.ts";
+import { release11Level } from "../../../contracts/operations/features.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { runOnWorker } from "../../../server/validation/task_scheduler.ts";
 import { copyHeaders } from "../../../wire/job_options.ts";
 import { partitionOfKey } from "../../../wire/murmur2.ts";
 import { buildBatch } from "../../../wire/records.ts";
+import { buildRedrivenBatch, redriveHeadersOf } from "../../../wire/redriven_jobs.ts";
 import { idempotencyOf } from "../../gateway/conditions.ts";
 import { findLastMarker } from "../../gateway/key_markers.ts";
 import { startOf } from "../../gateway/positions.ts";
@@ -164,7 +166,10 @@ async function prepare(
   const producer = { producerId, producerEpoch: 0, baseSequence: fixedPartitionSequence };
   const kept = copyHeaders(record.headers, "sameJob");
   const timestamp = session.gateway.wallMs();
-  const plain = buildBatch([{ ...record, headers: kept, timestamp }], producer);
+  const own = redriveHeadersOf(source.group, partition === source.partition ? source.offset : null);
+  const plain = canMark(session, topic, source.group)
+    ? buildRedrivenBatch({ ...record, headers: [...kept, ...own], timestamp }, producer)
+    : buildBatch([{ ...record, headers: kept, timestamp }], producer);
   const batch = await fit(session, topic, plain);
   const key = record.key && Buffer.from(record.key);
   // The appends to a compacted partition each expect its end, so they would conflict.
@@ -178,6 +183,16 @@ async function prepare(
     outcome:
       record === copy && hasHeader(DeadLetterHeader.headersDropped) ? "withoutHeaders" : "sent",
   };
+}
+
+/** A leader of an earlier release would give a marked copy to every queue. Throws if there is another. */
+function canMark({ gateway }: Session, topic: Topic, group: string): boolean {
+  if (gateway.featureLevel >= release11Level) return true;
+  if (topic.holds.keys().every((each) => each === group)) return false;
+  throw new Problem(
+    "rejected",
+    `another queue reads "${topic.name}", and would run the job again until the upgrade is finalized. Run "pyralog cluster upgrade finalize" first.`,
+  );
 }
 
 /** A job can be larger than its topic's limit if its producer has compressed it. */

@@ -93,7 +93,7 @@ export function planReset(
   const opened = groups.open(
     operation,
     group,
-    added.length * partitionBytes({ runs: [], packedRuns: [], locks: [], ordered: null }),
+    added.length * partitionBytes({ runs: [], packedRuns: [], locks: [], errors: [], ordered: null }),
   );
   if (typeof opened === "number") return opened;
   for (const { topicId, partition, startOffset } of offsets) {
@@ -203,6 +203,7 @@ function initialState(groups: ShareGroups, key: PartitionKey): StoredPartition {
     logEpoch: -1,
     backoffs: null,
     locks: [],
+    errors: [],
     ordered: null,
     tracked: null,
     bootId: 0,

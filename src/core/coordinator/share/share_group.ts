@@ -112,12 +112,18 @@ export function shareMemberBytes(id: string, member: ShareMember | undefined): n
 }
 
 export function partitionBytes(
-  stored: Pick<StoredPartition, "runs" | "packedRuns" | "locks" | "ordered"> | undefined,
+  stored: Pick<StoredPartition, "runs" | "packedRuns" | "locks" | "errors" | "ordered"> | undefined,
 ): number {
   if (stored === undefined) return 0;
-  const { runs, packedRuns, locks, ordered } = stored;
+  const { runs, packedRuns, locks, errors, ordered } = stored;
   const keysBytes = ordered === null ? 0 : 256 + ordered.keys.length + 96 * ordered.holders.length;
-  return 384 + 48 * runs.length + 8 * packedRuns.length + 128 * locks.length + keysBytes;
+  const errorBytes = errors.reduce(
+    (sum, { text, offsets }) => sum + 96 + 2 * text.length + 8 * offsets.length,
+    0,
+  );
+  return (
+    384 + 48 * runs.length + 8 * packedRuns.length + 128 * locks.length + keysBytes + errorBytes
+  );
 }
 
 /** `StoredOutcomes` counts the pages of outcomes. */

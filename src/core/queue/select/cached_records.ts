@@ -30,6 +30,8 @@ export interface KeyPage {
   readonly size: number;
   /** Whether the current record comes from the topic's delay topic. */
   readonly isDue?: boolean;
+  /** Whether the current record is the copy of a dead job. */
+  readonly isRedriven?: boolean;
   /** How many of the offsets [from, to) are in batches that are not delivered, such as markers. */
   countIgnored?(from: number, to: number): number;
   /** A view of the record's headers, from their count on. They are not validated. */

@@ -22,6 +22,7 @@ import type { Topic } from "../../metadata/metadata.ts";
 import type { KeyCursor } from "./by_key/key_cursor.ts";
 import { backoffKeyOf, keyOfBackoff, packKeys, unpackKeys } from "./by_key/stored_keys.ts";
 import { endOfDropped, moveJobs } from "./tracked/stored_jobs.ts";
+import { moveErrors } from "./last_errors.ts";
 import { type Backoff, decodePage, encodePage } from "../store/backoff_page.ts";
 
 type Range = { readonly from: number; readonly to: number };
@@ -98,11 +99,12 @@ export function moveState(exported: ExportedShareState, map: OffsetMap, time: nu
   // The runs of a group that has become ordered can end after its scan offset.
   const covered = Math.max(decidedEnd(original), coveredEnd({ ...original, ordered: null }));
   if (start < 0 || map.isIdentityBelow(covered)) return { state: exported, isWhole: true };
+  const move = (offset: number): number => (map.has(offset) ? map.move(offset) : -1);
+  const errors = moveErrors(exported.errors, move);
   if (exported.tracked && exported.ordered) {
-    const move = (offset: number): number => (map.has(offset) ? map.move(offset) : -1);
     const state = moveJobs(exported, exported.ordered, move, map.move(scanned), time);
     const tracked = moveTracking(exported, map);
-    return { state: { ...state, tracked }, isWhole: map.end >= decidedEnd(original) };
+    return { state: { ...state, tracked, errors }, isWhole: map.end >= decidedEnd(original) };
   }
   // A reset leaves pages behind, whose entries are outside the state.
   const pages = exported.pages.map((page) => {
@@ -141,6 +143,7 @@ export function moveState(exported: ExportedShareState, map: OffsetMap, time: nu
   const keys = active.filter((key) => moveKey(key, map, end));
   const state: ExportedShareState = {
     ...exported,
+    errors,
     startOffset,
     runs: [],
     packedRuns: packRuns(moveRuns(truncated, map)),

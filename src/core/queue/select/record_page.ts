@@ -17,6 +17,7 @@ import {
   RecordCursor,
 } from "../../../wire/batch.ts";
 import { digestOfKey, noKeyDigest } from "../../../wire/record_keys.ts";
+import { isForOtherQueue, isRedrivenBatch } from "../../../wire/redriven_jobs.ts";
 import type { StableRange } from "../../partition/partition.ts";
 import {
   abortedByProducer,
@@ -55,6 +56,7 @@ export class RecordPage implements KeyPage {
   digest = 0;
   size = 0;
   isDue = false;
+  isRedriven = false;
   readonly #batches: readonly PageBatch[];
   readonly #ignored: readonly Range[];
   #batchIndex = 0;
@@ -108,6 +110,7 @@ export class RecordPage implements KeyPage {
       this.#keyLength = -1;
       const producerId = batchProducerId(viewOf(header), 0);
       this.isDue = outboxProducerIdMin <= producerId && producerId < keyedProducerIdMin;
+      this.isRedriven = isRedrivenBatch(viewOf(header), 0);
     }
   }
 
@@ -173,7 +176,7 @@ export class RecordPage implements KeyPage {
 /** Returns the records to deliver of a read from offset `from`. A page has at least one offset. */
 export function* pageOf(
   supplies: Supplies,
-  { slot, owner }: SuppliedPartition,
+  { group, slot, owner }: SuppliedPartition,
   { status, records, nextOffset }: ReadOutcome,
   from: number,
   range: StableRange,
@@ -187,25 +190,31 @@ export function* pageOf(
   const aborted = abortedByProducer(range.aborted);
   const batches: PageBatch[] = [];
   const ignored: Range[] = [];
+  let expandedBytes = 0;
   const endAt = (at: number): RecordPage | Failure =>
-    batches.length > 0
+    batches.length > 0 || expandedBytes > 0
       ? new RecordPage(from, at, batches, ignored)
       : unreadable(
           ErrorCode.CORRUPT_MESSAGE,
           at,
           "its batch is malformed or too large to decompress",
         );
-  let expandedBytes = 0;
   for (const stored of batchesOf(new Uint8Array(records))) {
     const view = viewOf(stored);
-    if (!isDeliverable(view, 0, aborted)) {
+    /** `batch` is not compressed. */
+    const isForOthers = (batch: Uint8Array): boolean =>
+      isRedrivenBatch(view, 0) && isForOtherQueue(batch, group);
+    const ignore = () =>
       ignored.push({ from: batchBaseOffset(view, 0), to: batchEndOffset(view, 0) });
+    if (!isDeliverable(view, 0, aborted)) {
+      ignore();
       continue;
     }
     let at = Math.max(from, batchBaseOffset(view, 0));
     if (batchCodec(stored) === Codec.none) {
       if (lastOffsetIn(stored) === null) return endAt(at);
-      batches.push({ batch: stored, stored: null });
+      if (isForOthers(stored)) ignore();
+      else batches.push({ batch: stored, stored: null });
       continue;
     }
     while (at < batchEndOffset(view, 0)) {
@@ -213,7 +222,8 @@ export function* pageOf(
         expandedBytes < expandedBytesTarget ? yield* expand(supplies, stored, at, owner) : null;
       if (part === null) return endAt(at);
       const { batch, to } = part;
-      batches.push({ batch, stored: batch.length > expandedBytesMax ? stored.slice() : null });
+      if (isForOthers(batch)) ignore();
+      else batches.push({ batch, stored: batch.length > expandedBytesMax ? stored.slice() : null });
       expandedBytes += batch.length;
       at = to;
     }

@@ -8,6 +8,7 @@ import {
   type DeliveryState,
   postponeType,
   putBackType,
+  type StoredErrors,
   type StoredLock,
 } from "../../../contracts/log/share.ts";
 import { JobState } from "../../../contracts/log/jobs.ts";
@@ -25,6 +26,7 @@ import {
 import type { Backoff, StoredPage } from "../store/backoff_page.ts";
 import type { Backoffs } from "../store/backoffs.ts";
 import { type JobView, jobView } from "./job_view.ts";
+import { LastErrors } from "./last_errors.ts";
 import type { TrackedJobs } from "./tracked_jobs.ts";
 import { noGaps, type OffsetGaps } from "../../../contracts/operations/offset_gaps.ts";
 
@@ -159,6 +161,7 @@ export abstract class Selector {
   failureChars = 0;
   /** The records in backoff. The caller stores their changes with each save. */
   readonly backoffs: Backoffs;
+  readonly errors = new LastErrors();
   /** The offsets that the log has deleted before they were finished. */
   protected deletedCount: number;
   /** The offsets that a failover has left unused, which never count as deleted. */
@@ -249,13 +252,34 @@ export abstract class Selector {
     return this.backoffs.takeChanges(now, stamp);
   }
 
+  /** Takes the errors of a stored state. Those of a state that was reset can belong to no failed job. */
+  loadErrors({ errors = [] }: DeliveryState): void {
+    this.errors.load(errors);
+    this.#forgetErrors();
+  }
+
+  /** What `toStored` leaves out of the errors. */
+  storedErrors(): StoredErrors {
+    this.#forgetErrors();
+    return this.errors.toStored(this.archivingCount > 0 ? this.archiving(Infinity) : []);
+  }
+
+  #forgetErrors(): void {
+    this.errors.keep((offset) => this.needsError(offset));
+  }
+
+  protected needsError(offset: number): boolean {
+    const { kind, count } = this.attemptAt(offset, null);
+    return count > 0 && kind !== "backoff";
+  }
+
   /** Returns undefined if the job is finished. A record that the log lacks can appear as waiting. */
   describe(offset: number, digest: number | null, rules: DeliveryRules): JobView | undefined {
     const entry = this.backoffs.get(offset);
     const attempt = entry ? attemptOf(entry) : this.attemptAt(offset, digest);
     if (attempt.kind === "finished") return undefined;
     const wasAbandoned = "wasAbandoned" in attempt && attempt.wasAbandoned && attempt.count > 0;
-    const failure = ("failure" in attempt && attempt.failure) || "";
+    const failure = ("failure" in attempt && attempt.failure) || this.errors.at(offset);
     return {
       ...jobView(offset, jobStateOf(attempt)),
       attempt: attempt.count,

@@ -37,6 +37,7 @@ import type { AwaitedResults } from "../select/tracked_jobs.ts";
 import { logPartition } from "../../partition/partition.ts";
 import { isLastSuspect } from "../attempt.ts";
 import { type Selector, selectorKindOf, storesLocks } from "../select/selector.ts";
+import { release11Level } from "../../../contracts/operations/features.ts";
 import { select } from "../select/selectors.ts";
 import type { Supplier, Supplies } from "../select/supplier.ts";
 import { resendMs, type ShareHost, timeoutMs } from "../share_host.ts";
@@ -185,7 +186,7 @@ export class LoadedPartition {
     if (state === null || state.kind === selectorKindOf(this.rules)) return;
     const stored = state.canSwitch ? state.toStored() : this.#supplier?.handOver?.();
     if (!stored) return;
-    const selector = this.#select(stored, state.backoffs, []);
+    const selector = this.#select({ ...stored, errors: state.storedErrors() }, state.backoffs, []);
     assert(selector.kind !== state.kind, "a stored state can switch if its selector can");
     selector.isDirty = true;
     this.markChanged();
@@ -199,6 +200,7 @@ export class LoadedPartition {
       const loaded = pages.map(({ id }) => id).filter((id) => id < 0);
       this.#stalePageIds = [...this.#stalePageIds, ...loaded, ...(this.state?.pageIds ?? [])];
     }
+    selector.loadErrors(stored);
     [this.state, this.#supplier] = [selector, supplier];
     return selector;
   }
@@ -288,14 +290,16 @@ export class LoadedPartition {
   }
 
   #encode(state: Selector, locks: readonly StoredLock[]): Changes {
-    const { now, partitions } = this.#host;
+    const { now, partitions, image } = this.#host;
     const { backoffs } = state;
+    const errors = state.storedErrors();
     const stored = {
       ordered: null,
       tracked: null,
       ...state.toStored(),
       logEpoch: partitions.epochOf(this.slot),
       locks,
+      errors: image.featureLevel >= release11Level ? errors : [],
     };
     const summary = { count: backoffs.size, end: backoffs.endOffset };
     const changed = state.takePages(now, partitions.clock.stamp);

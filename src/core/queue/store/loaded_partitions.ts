@@ -143,7 +143,9 @@ export class LoadedPartitions {
     this.#changed = new Set();
     for (const partition of changed) {
       const { state, group, owner, usedAt } = partition;
-      const failureChars = state ? state.failureChars + state.backoffs.failureChars : 0;
+      const failureChars = state
+        ? state.failureChars + state.errors.chars + state.backoffs.failureChars
+        : 0;
       const extraBytes = backoffBytes * (state?.backoffs.size ?? 0) + 2 * failureChars;
       partition.moveResults();
       const resultBytes = this.#outcomes.update(partition);

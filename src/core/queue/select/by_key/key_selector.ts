@@ -171,7 +171,8 @@ export class KeySelector extends Selector {
   }
 
   /** For an entry that was taken from the backoffs. */
-  #resume({ offset }: Backoff, event: Event, rules: DeliveryRules, now: number): void {
+  #resume({ offset, failure }: Backoff, event: Event, rules: DeliveryRules, now: number): void {
+    this.errors.set(offset, failure);
     const key = this.#headAt(offset);
     this.#setAttempt(key, transition(key.attempt, event, rules, now));
   }
@@ -511,6 +512,7 @@ export class KeySelector extends Selector {
   #apply(key: KeyCursor, event: Event, rules: DeliveryRules, now: number): void {
     const next = transition(key.attempt, event, rules, now);
     this.isDirty = true;
+    this.errors.onEvent(key.offset, key.offset + 1, event, next.kind === "available");
     if (next.kind === "dead") this.#dead.add(key.offset, key.offset + 1);
     if (next.kind === "finished" || next.kind === "dead") return this.#finishHead(key, now);
     if (next.kind === "acquired" || next.kind === "archiving") return this.#setAttempt(key, next);

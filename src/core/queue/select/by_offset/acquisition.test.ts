@@ -30,7 +30,7 @@ function acquire(count: number, from: number) {
   );
   const records = buildBatch([{ key: null, value: null, timestamp: 0 }]);
   new DataView(records.buffer, records.byteOffset).setBigInt64(0, BigInt(from));
-  const read = { records, from, to: Infinity, aborted: [] };
+  const read = { records, from, to: Infinity, aborted: [], isForOthers: () => false };
   return acquireRead(state, read, new Delivery("a", 1, true), rules, 0)?.ranges ?? [];
 }
 
@@ -53,7 +53,7 @@ test("acquisition: a run of aborted batches is finished in one change", () => {
     return batch;
   });
   const aborted = [{ producerId: 7, firstOffset: 0, lastOffset: 100 }];
-  const read = { records: Buffer.concat(batches), from: 0, to: Infinity, aborted };
+  const read = { records: Buffer.concat(batches), from: 0, to: Infinity, aborted, isForOthers: () => false };
   const skips = spyOn(state, "skip");
   const ranges = acquireRead(state, read, new Delivery("a", 9, true), rules, 0)?.ranges;
   expect(ranges).toEqual([
@@ -83,7 +83,13 @@ test("acquisition: repeated releases halve the batch, not what remains of it", (
   );
   const counts = [];
   while (state.startOffset < 16) {
-    const read = { records, from: state.startOffset, to: Infinity, aborted: [] };
+    const read = {
+      records,
+      from: state.startOffset,
+      to: Infinity,
+      aborted: [],
+      isForOthers: () => false,
+    };
     const delivery = new Delivery("a", 16, false);
     acquireRead(state, read, delivery, limited, 0);
     counts.push(delivery.count);

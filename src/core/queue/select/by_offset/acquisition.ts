@@ -4,6 +4,7 @@
 import { viewOf } from "../../../../base/arrays.ts";
 import { shareLocksMax } from "../../../../limits/limits.ts";
 import { batchBaseOffset, batchBytes, batchEndOffset } from "../../../../wire/batch.ts";
+import { isRedrivenBatch } from "../../../../wire/redriven_jobs.ts";
 import type { StableRange } from "../../../partition/partition.ts";
 import type { DeliveryRules } from "../../attempt.ts";
 import { abortedByProducer, isDeliverable } from "../batches.ts";
@@ -18,6 +19,8 @@ export interface ReadBatches {
   readonly to: number;
   /** Empty unless the group reads committed records. */
   readonly aborted: StableRange["aborted"];
+  /** See `RedrivenCopies`. */
+  readonly isForOthers: (batches: Uint8Array) => boolean | null;
 }
 
 /**
@@ -26,7 +29,7 @@ export interface ReadBatches {
  */
 export function acquireRead(
   state: OffsetSelector,
-  { records, from, to: limit, aborted }: ReadBatches,
+  { records, from, to: limit, aborted, isForOthers }: ReadBatches,
   delivery: Delivery,
   rules: DeliveryRules,
   now: number,
@@ -50,8 +53,10 @@ export function acquireRead(
     const base = batchBaseOffset(view, at);
     const to = Math.min(limit, batchEndOffset(view, at));
     state.skipMissing(skipTo, Math.min(base, to));
+    const isSkipped = isRedrivenBatch(view, at) && isForOthers(records.subarray(at));
+    if (isSkipped === null) break;
     skipTo = to;
-    if (!isDeliverable(view, at, pending)) continue;
+    if (!isDeliverable(view, at, pending) || isSkipped) continue;
     state.skip(skipFrom, base);
     skipFrom = to;
     const before = delivery.count;

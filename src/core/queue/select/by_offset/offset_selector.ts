@@ -191,6 +191,7 @@ export class OffsetSelector extends Selector {
     if (offset < from) this.#ranges.unshift({ from: offset, to: from, attempt: finished });
     const { attempt } = elementAt(this.#ranges, this.#indexOf(offset));
     assert(attempt.kind === "finished", "the ranges have a record in backoff as finished");
+    this.errors.set(offset, entry.failure);
     this.#set(offset, offset + 1, transition(attemptOf(entry), event, rules, now));
     // The stored page would go on counting a job that was only postponed as one that has failed.
     this.isDirty ||= entry.count === 0;
@@ -427,6 +428,7 @@ export class OffsetSelector extends Selector {
       const isPutBack = next.kind === "available" && event.kind === "put-back";
       const isAsStored = next.kind === "acquired" || (isPutBack && !storesLocks(this.kind, rules));
       this.isDirty ||= !isAsStored;
+      this.errors.onEvent(first, end, event, next.kind === "available");
       if (next.kind === "dead") this.#dead.add(first, end);
       if (next.kind === "backoff") this.#wait(first, end, next, rules);
       else this.#set(first, end, next.kind === "dead" ? finished : next);

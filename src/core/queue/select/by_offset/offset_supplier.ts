@@ -28,6 +28,7 @@ import {
 } from "../supplier.ts";
 import { acquireRead, type ReadBatches } from "./acquisition.ts";
 import type { OffsetSelector } from "./offset_selector.ts";
+import { RedrivenCopies } from "./redriven_copies.ts";
 import { isWorthExpanding, trimBatch, withoutUnacquired } from "./trimmed_batches.ts";
 
 /** The offsets [from, to) of a compressed batch. */
@@ -47,8 +48,8 @@ const readBytesMin = 8 * 1024;
 const expansionsMax = 4;
 
 export class OffsetSupplier implements Supplier {
-  /** An expansion is in flight. */
-  isPending = false;
+  #isExpanding = false;
+  readonly #copies: RedrivenCopies;
   readonly #supplies: Supplies;
   readonly #partition: SuppliedPartition;
   readonly #state: OffsetSelector;
@@ -62,6 +63,11 @@ export class OffsetSupplier implements Supplier {
     this.#supplies = supplies;
     this.#partition = partition;
     this.#state = state;
+    this.#copies = new RedrivenCopies(supplies, partition);
+  }
+
+  get isPending(): boolean {
+    return this.#isExpanding || this.#copies.isPending;
   }
 
   /** Before a switch to another selector, the running jobs must end. */
@@ -143,7 +149,8 @@ export class OffsetSupplier implements Supplier {
       isDeliverable(view, 0, abortedByProducer(aborted));
     const expansion = isPartial ? this.#expansionOf(first, from) : null;
     if (isPartial && expansion === null) return null;
-    const read = { records, from, to: expansion?.to ?? Infinity, aborted };
+    const { isForOthers } = this.#copies;
+    const read = { records, from, to: expansion?.to ?? Infinity, aborted, isForOthers };
     const acquired = acquireRead(
       this.#state,
       read,
@@ -182,9 +189,9 @@ export class OffsetSupplier implements Supplier {
     );
     if (known !== undefined) return known;
     const end = batchEndOffset(viewOf(stored), 0);
-    this.isPending = true;
+    this.#isExpanding = true;
     run(expand(this.#supplies, stored, from, this.#partition.owner), (part) => {
-      this.isPending = false;
+      this.#isExpanding = false;
       if (!this.#isOpen) return;
       const batch =
         part !== null && part.batch.byteLength <= 2 * expandedBytesTarget ? part.batch : null;

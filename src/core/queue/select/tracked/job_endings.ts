@@ -3,7 +3,7 @@
 import { JobState } from "../../../../contracts/log/jobs.ts";
 import type { StoredPage } from "../../store/backoff_page.ts";
 import { DroppedJobs } from "./dropped_jobs.ts";
-import { type IdDigest, none } from "./job_options.ts";
+import { type IdDigest, type JobOptions, noId, none } from "./job_options.ts";
 import { type JobTable, Phase } from "./job_table.ts";
 import { Outcomes } from "./outcomes.ts";
 import type { Pages } from "./pages.ts";
@@ -24,6 +24,8 @@ export class JobEndings {
   readonly outcomes: Outcomes;
   readonly dropped: DroppedJobs;
   readonly #queue: Queue;
+  /** By the offset of a copy whose source is unfinished too, as after a reset: the offset of that source. */
+  readonly #sources = new Map<number, number>();
 
   /** The queue has decided on the jobs below `end`. */
   constructor(
@@ -46,21 +48,51 @@ export class JobEndings {
 
   add(...outcome: Parameters<Outcomes["add"]>): void {
     const queue = this.#queue;
-    this.outcomes.add(...outcome);
     const [offset, job, state] = outcome;
+    // An outcome that the copy has not replaced in `onQueued` is that of a newer job (rule 12).
+    const isHidden = "isRedriven" in job && job.isRedriven === true && this.#hasOutcome(job);
+    if (isHidden) outcome[1] = noId;
+    this.outcomes.add(...outcome);
     if (offset !== none && state & droppedStates)
       this.dropped.add(offset, queue.isMemoryShort(), queue.replayedFrom());
+    this.#sources.delete(offset);
     const table = queue.table();
-    const last = table.lastOf(job);
-    if (last !== none && table.offsetAt(last) > offset && table.phaseAt(last) === Phase.waiting)
-      this.hideOutcome(job);
+    const last = isHidden ? none : table.lastOf(job);
+    if (last === none || table.offsetAt(last) <= offset) return;
+    const rows = table.optionsAt(last).isRedriven === true ? table.allOf(job) : [last];
+    const waiting = rows.filter(
+      (row) => table.offsetAt(row) > offset && table.phaseAt(row) === Phase.waiting,
+    );
+    if (waiting.some((row) => this.#sources.get(table.offsetAt(row)) === offset))
+      this.outcomes.add(none, job, JobState.removed, 0);
+    else if (waiting.some((row) => table.optionsAt(row).isRedriven !== true))
+      this.#hideOutcome(job);
+  }
+
+  /**
+   * Call it for each job that the scan adds to the table. A copy replaces only the outcome of its `source`,
+   * which is the offset of the record that has died, or its own outcome from before a reset.
+   */
+  onQueued(offset: number, job: JobOptions, source: number): void {
+    if (job.isRedriven !== true) return this.#hideOutcome(job);
+    const latest = this.#hasOutcome(job) ? this.outcomes.latestOf(job)?.offset : undefined;
+    if (latest === offset || (latest === source && source !== none))
+      this.outcomes.add(none, job, JobState.removed, 0);
+    if (source !== none && this.#queue.table().find(source) !== none)
+      this.#sources.set(offset, source);
+  }
+
+  /** Whether the ID has an outcome that is not provisional. */
+  #hasOutcome(job: IdDigest): boolean {
+    const latest = this.outcomes.latestOf(job);
+    return latest !== undefined && (latest.offset !== none || latest.state !== JobState.removed);
   }
 
   /**
    * Only the log has the ID of a waiting job, and may delete it while no leader has the queue loaded. So the
    * ID's earlier outcome is replaced now, with one that lookups find only if the job gets no other (rule 10).
    */
-  hideOutcome(job: IdDigest): void {
+  #hideOutcome(job: IdDigest): void {
     if (job.id === none) return;
     const state = this.outcomes.stateOf(job);
     if (state !== JobState.unknown && state !== JobState.removed)

@@ -22,6 +22,8 @@ export interface JobOptions extends IdDigest {
   readonly backoffMs: number;
   /** It is compared with the delayed job of its ID (order rule 4). That needs feature level 11. */
   readonly isChecked: boolean;
+  /** It is the copy of a dead job (rule 12). That needs feature level 11 too. */
+  readonly isRedriven?: boolean;
 }
 
 export const none = -1;
@@ -48,7 +50,7 @@ export class IdHash {
 /** As numbers of at least 0. */
 export function packOptions(job: JobOptions): number[] {
   const { id, idCheck, key, priority, attempts, backoffMs, isChecked } = job;
-  const marks = priority + 8 * attempts + 256 * Number(isChecked);
+  const marks = priority + 8 * attempts + 256 * Number(isChecked) + (job.isRedriven ? 512 : 0);
   return [id + 1, idCheck >>> 0, key + 1, marks, backoffMs + 1];
 }
 
@@ -61,7 +63,8 @@ export function unpackOptions(numbers: readonly number[], at = 0): JobOptions {
     priority: marks % 8,
     attempts: (marks >> 3) % 32,
     backoffMs: elementAt(numbers, at + 4) - 1,
-    isChecked: marks >= 256,
+    isChecked: (marks & 256) !== 0,
+    isRedriven: (marks & 512) !== 0,
   };
 }
 

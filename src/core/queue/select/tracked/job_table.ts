@@ -12,6 +12,8 @@ export const Phase = { waiting: 0, backoff: 1, due: 2, running: 3, archiving: 4 
 const capacityMin = 16;
 /** In the byte of a phase. */
 const checkedBit = 128;
+const redrivenBit = 64;
+const optionBits = checkedBit | redrivenBit;
 
 export class JobTable {
   count = 0;
@@ -62,11 +64,11 @@ export class JobTable {
   }
 
   phaseAt(row: number): number {
-    return u8At(this.#phases, row) & ~checkedBit;
+    return u8At(this.#phases, row) & ~optionBits;
   }
 
   setPhase(row: number, phase: number): void {
-    this.#phases[row] = (u8At(this.#phases, row) & checkedBit) + phase;
+    this.#phases[row] = (u8At(this.#phases, row) & optionBits) + phase;
   }
 
   optionsAt(row: number): JobOptions {
@@ -78,6 +80,7 @@ export class JobTable {
       attempts: u8At(this.#marks, row) >> 3,
       backoffMs: i32At(this.#backoffs, row),
       isChecked: u8At(this.#phases, row) >= checkedBit,
+      isRedriven: (u8At(this.#phases, row) & redrivenBit) !== 0,
     };
   }
 
@@ -129,7 +132,8 @@ export class JobTable {
     this.#keys[row] = job.key;
     this.#backoffs[row] = job.backoffMs;
     this.#marks[row] = job.priority + 8 * job.attempts;
-    this.#phases[row] = Phase.waiting + (job.isChecked ? checkedBit : 0);
+    this.#phases[row] =
+      Phase.waiting + (job.isChecked ? checkedBit : 0) + (job.isRedriven ? redrivenBit : 0);
     this.#byOffset.add(row);
     if (job.id !== none) this.#byId.append(this.firstOf(job), row);
     return row;

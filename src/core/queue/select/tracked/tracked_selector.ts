@@ -18,6 +18,8 @@ import {
   decidedEnd,
   type DeliveryState,
 } from "../../../../contracts/log/share.ts";
+import { decodeHeaders } from "../../../../wire/records.ts";
+import { sourceOffsetOf } from "../../../../wire/redriven_jobs.ts";
 import { shareLocksMax } from "../../../../limits/limits.ts";
 import {
   abandonedError,
@@ -336,12 +338,17 @@ export class TrackedSelector extends Selector implements TrackedJobs {
         attempts,
         backoffMs,
         isChecked,
+        isRedriven: page.isRedriven === true && id !== null && this.#isLevel11(),
       };
+      const source = job.isRedriven
+        ? sourceOffsetOf(offset, decodeHeaders(page.headers?.() ?? noBytes))
+        : none;
       if (malformed !== null && offset >= Math.max(scanned, this.#tracking.decidedOffset))
         this.#onMalformed(offset, malformed);
       if (offset < scanned) this.#index(offset, job, rules);
       else if (this.#admit(offset, job, ifExists, verdicts)) keptCount += 1;
       else continue;
+      this.#endings.onQueued(offset, job, source);
       if (this.cache.hasRoom(page.size)) this.cache.add(page.copy());
     }
     const to = Math.max(from, page.offset);
@@ -367,7 +374,6 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   /** For a job that an earlier leader has scanned, and decided to keep. */
   #index(offset: number, job: JobOptions, rules: DeliveryRules): void {
     const attempt = this.#places.index(offset, job);
-    this.#endings.hideOutcome(job);
     if (attempt === undefined) return;
     this.#backOff(offset, job, attempt, rules);
     this.isDirty = true;
@@ -382,7 +388,6 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       return false;
     }
     this.#places.move(offset, { kind: "waiting", options: job });
-    this.#endings.hideOutcome(job);
     return true;
   }
 
@@ -655,6 +660,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       return;
     }
     const failure = "failure" in event ? event.failure : "";
+    this.errors.onEvent(offset, offset + 1, event, false);
     if (next.kind === "finished")
       this.#endings.add(offset, options, JobState.done, attempt.count, result);
     else if (next.kind === "archiving" || (next.kind === "dead" && attempt.kind !== "archiving")) {
@@ -749,6 +755,11 @@ export class TrackedSelector extends Selector implements TrackedJobs {
   protected attemptAt(offset: number): Attempt {
     const isWaiting = offset >= this.scanOffset || this.#places.waiting.has(offset);
     return this.#places.active.get(offset)?.attempt ?? (isWaiting ? undelivered : finished);
+  }
+
+  /** A job that another selector has failed keeps its error here, until it fails again. */
+  protected override needsError(offset: number): boolean {
+    return this.isUnfinished(offset) && !this.backoffs.get(offset)?.failure;
   }
 
   protected activeOffsets(): Iterable<number> {
