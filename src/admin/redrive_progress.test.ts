@@ -26,3 +26,21 @@ test("redrive progress: the stored form is fixed, and takes a character for a ne
   for (const start of [0, 3, 5, 6, 2 ** 40]) progress.add(start, start + 1);
   expect([progress.offset, progress.metadata]).toEqual([1, "sent:DB2fgxgtxiuJ"]);
 });
+
+test("redrive progress: claims are stored beside the handled letters, until they are handled", () => {
+  const progress = new RedriveProgress();
+  progress.add(5, 7);
+  progress.claim(0, 3);
+  progress.claim(9, 10);
+  expect(progress.metadata).toBe("sent:F2;0+3;6");
+  const loaded = new RedriveProgress();
+  loaded.addCommit(progress);
+  expect([2, 3, 5, 9].map((offset) => loaded.isClaimed(offset))).toEqual([true, false, false, true]);
+  loaded.add(0, 3);
+  expect(loaded.metadata).toBe("sent:C2;9");
+  expect(loaded.pendingIn(1, 20, [{ from: 10, to: 15 }])).toEqual([
+    { start: 3, end: 5 },
+    { start: 7, end: 10 },
+    { start: 15, end: 20 },
+  ]);
+});

@@ -106,6 +106,7 @@ test("audit: every admin API that takes a list of changes is recorded change by 
     "ShutdownNode",
     "DeclareQueue",
     "RetryShareRecords",
+    "AlterDeadJobs",
   ]);
 });
 

@@ -8,6 +8,7 @@ const lanes = "src/core/queue/select/tracked/lanes.ts";
 const requests = "src/core/queue/jobs/job_requests.ts";
 const tests = "test/sim/broker/tracked_queue.test.ts";
 const operations = "test/sim/broker/tracked_operations.test.ts";
+const redriven = "test/sim/broker/redriven_jobs.test.ts";
 const calm = { nodes: 1, faults: "", workloads: "", trackedQueue: 1 };
 const busy = { ...calm, durationMs: 4000, thinkMs: 30, networkMsMax: 1, diskMsMax: 1 };
 const split = {
@@ -180,6 +181,20 @@ export const scriptedJobBugs: readonly ScriptedBug[] = [
     description: "a reset runs canceled jobs and duplicates (rule 11)",
     edits: [[selector, "this.#endings.dropped.has(offset)", "false"]],
     test: [operations, "a reset backward repeats"],
+    violation: failed,
+  },
+  {
+    name: "jobs-run-copy-of-other-queue",
+    description: "a queue runs the copy that a redrive has appended for another queue",
+    edits: [["src/wire/redriven_jobs.ts", 'return own !== "" && own !== group;', "return false;"]],
+    test: [redriven, "passes over the copies"],
+    violation: failed,
+  },
+  {
+    name: "jobs-copy-hides-newer-outcome",
+    description: "a redriven job replaces the outcome of a newer job of its ID (rule 12)",
+    edits: [["src/core/queue/select/tracked/job_endings.ts", "if (isHidden) outcome[1] = noId;", ""]],
+    test: [redriven, "and of no newer one"],
     violation: failed,
   },
   {

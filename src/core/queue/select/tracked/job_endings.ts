@@ -64,7 +64,7 @@ export class JobEndings {
       (row) => table.offsetAt(row) > offset && table.phaseAt(row) === Phase.waiting,
     );
     if (waiting.some((row) => this.#sources.get(table.offsetAt(row)) === offset))
-      this.outcomes.add(none, job, JobState.removed, 0);
+      this.#addProvisional(job);
     else if (waiting.some((row) => table.optionsAt(row).isRedriven !== true))
       this.#hideOutcome(job);
   }
@@ -77,7 +77,7 @@ export class JobEndings {
     if (job.isRedriven !== true) return this.#hideOutcome(job);
     const latest = this.#hasOutcome(job) ? this.outcomes.latestOf(job)?.offset : undefined;
     if (latest === offset || (latest === source && source !== none))
-      this.outcomes.add(none, job, JobState.removed, 0);
+      this.#addProvisional(job);
     if (source !== none && this.#queue.table().find(source) !== none)
       this.#sources.set(offset, source);
   }
@@ -96,7 +96,11 @@ export class JobEndings {
     if (job.id === none) return;
     const state = this.outcomes.stateOf(job);
     if (state !== JobState.unknown && state !== JobState.removed)
-      this.outcomes.add(none, job, JobState.removed, 0);
+      this.#addProvisional(job);
+  }
+
+  #addProvisional(job: IdDigest): void {
+    this.outcomes.add(none, job, JobState.removed, 0);
   }
 
   /** The offset of the ID's last checked job, finished or not, or -1. */
