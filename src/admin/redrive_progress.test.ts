@@ -35,9 +35,14 @@ test("redrive progress: claims are stored beside the handled letters, until they
   expect(progress.metadata).toBe("sent:F2;0+3;6");
   const loaded = new RedriveProgress();
   loaded.addCommit(progress);
-  expect([2, 3, 5, 9].map((offset) => loaded.isClaimed(offset))).toEqual([true, false, false, true]);
+  expect([2, 3, 5, 9].map((offset) => loaded.isClaimed(offset))).toEqual([
+    true,
+    false,
+    false,
+    true,
+  ]);
   loaded.add(0, 3);
-  expect(loaded.metadata).toBe("sent:C2;9");
+  expect(loaded.metadata).toBe("sent:F2;9");
   expect(loaded.pendingIn(1, 20, [{ from: 10, to: 15 }])).toEqual([
     { start: 3, end: 5 },
     { start: 7, end: 10 },

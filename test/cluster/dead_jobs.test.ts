@@ -29,7 +29,14 @@ test("dead jobs: a job is deleted or runs once, also if the deciding node is kil
       const key = `${n}`;
       const redrive = () => queue.redrive({ key });
       // It fails if an interrupted redrive has claimed the jobs.
-      const remove = () => second.queue("jobs").deleteDead({ key }).then((count) => deleted.set(n, count), () => {});
+      const remove = () =>
+        second
+          .queue("jobs")
+          .deleteDead({ key })
+          .then(
+            (count) => deleted.set(n, count),
+            () => {},
+          );
       const calls = Promise.all(n % 2 === 0 ? [redrive(), remove()] : [remove(), redrive()]);
       if (n === keyCount / 2) await cluster.server(decider).kill9();
       await calls;

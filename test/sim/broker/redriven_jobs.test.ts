@@ -5,7 +5,11 @@ import { noBytes } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { Codec } from "../../../src/contracts/log/batch_summary.ts";
 import { JobHeader } from "../../../src/contracts/log/jobs.ts";
-import { AcknowledgeType, DeadLetterHeader, QueueConfig } from "../../../src/contracts/log/share.ts";
+import {
+  AcknowledgeType,
+  DeadLetterHeader,
+  QueueConfig,
+} from "../../../src/contracts/log/share.ts";
 import { batchHeaderBytes, replaceRecords } from "../../../src/wire/batch.ts";
 import { textHeader } from "../../../src/wire/delayed_records.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../../src/wire/records.ts";
@@ -35,7 +39,10 @@ const kinds = [
 
 function copyOf(group: string, source: number | null = null, id?: string) {
   const own = id === undefined ? [] : [textHeader(JobHeader.id, id)];
-  return { ...record("job", undefined, null), headers: [...own, ...redriveHeadersOf(group, source)] };
+  return {
+    ...record("job", undefined, null),
+    headers: [...own, ...redriveHeadersOf(group, source)],
+  };
 }
 
 function redrive(cluster: ScriptedCluster, source: number, id: string): void {
@@ -67,7 +74,9 @@ function fail(cluster: ScriptedCluster, type: "release" | "reject", failure: str
   const worker = new Worker(cluster, failure);
   const offset = Number.parseInt(worker.take(1) ?? "", 10);
   const acknowledgeTypes = [AcknowledgeType[type]];
-  const topics = worker.topics([{ firstOffset: offset, lastOffset: offset, acknowledgeTypes, failure }]);
+  const topics = worker.topics([
+    { firstOffset: offset, lastOffset: offset, acknowledgeTypes, failure },
+  ]);
   worker.await(worker.start("ShareAcknowledge", { topics }));
 }
 

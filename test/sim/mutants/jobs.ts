@@ -193,7 +193,9 @@ export const scriptedJobBugs: readonly ScriptedBug[] = [
   {
     name: "jobs-copy-hides-newer-outcome",
     description: "a redriven job replaces the outcome of a newer job of its ID (rule 12)",
-    edits: [["src/core/queue/select/tracked/job_endings.ts", "if (isHidden) outcome[1] = noId;", ""]],
+    edits: [
+      ["src/core/queue/select/tracked/job_endings.ts", "if (isHidden) outcome[1] = noId;", ""],
+    ],
     test: [redriven, "and of no newer one"],
     violation: failed,
   },

@@ -93,7 +93,8 @@ export function planReset(
   const opened = groups.open(
     operation,
     group,
-    added.length * partitionBytes({ runs: [], packedRuns: [], locks: [], errors: [], ordered: null }),
+    added.length *
+      partitionBytes({ runs: [], packedRuns: [], locks: [], errors: [], ordered: null }),
   );
   if (typeof opened === "number") return opened;
   for (const { topicId, partition, startOffset } of offsets) {

@@ -53,7 +53,13 @@ test("acquisition: a run of aborted batches is finished in one change", () => {
     return batch;
   });
   const aborted = [{ producerId: 7, firstOffset: 0, lastOffset: 100 }];
-  const read = { records: Buffer.concat(batches), from: 0, to: Infinity, aborted, isForOthers: () => false };
+  const read = {
+    records: Buffer.concat(batches),
+    from: 0,
+    to: Infinity,
+    aborted,
+    isForOthers: () => false,
+  };
   const skips = spyOn(state, "skip");
   const ranges = acquireRead(state, read, new Delivery("a", 9, true), rules, 0)?.ranges;
   expect(ranges).toEqual([

@@ -76,8 +76,7 @@ export class JobEndings {
   onQueued(offset: number, job: JobOptions, source: number): void {
     if (job.isRedriven !== true) return this.#hideOutcome(job);
     const latest = this.#hasOutcome(job) ? this.outcomes.latestOf(job)?.offset : undefined;
-    if (latest === offset || (latest === source && source !== none))
-      this.#addProvisional(job);
+    if (latest === offset || (latest === source && source !== none)) this.#addProvisional(job);
     if (source !== none && this.#queue.table().find(source) !== none)
       this.#sources.set(offset, source);
   }
@@ -95,8 +94,7 @@ export class JobEndings {
   #hideOutcome(job: IdDigest): void {
     if (job.id === none) return;
     const state = this.outcomes.stateOf(job);
-    if (state !== JobState.unknown && state !== JobState.removed)
-      this.#addProvisional(job);
+    if (state !== JobState.unknown && state !== JobState.removed) this.#addProvisional(job);
   }
 
   #addProvisional(job: IdDigest): void {
