@@ -29,8 +29,11 @@ export interface ChunkFiles {
   /** Makes the directory durable and returns its file names. */
   list(): string[];
   size(name: string): number;
-  /** Returns a new buffer, which is shorter than `size` only at the end of the file. */
-  read(name: string, position: number, size: number): Uint8Array;
+  /**
+   * The result is shorter than `size` only at the end of the file. It is a new buffer, or it may be the start
+   * of `scratch` if that is large enough.
+   */
+  read(name: string, position: number, size: number, scratch?: Uint8Array): Uint8Array;
   /** For many small reads. The file is closed when `use` returns. */
   withOpen<T>(name: string, use: (file: OpenFile) => T): T;
   /** Throws "ENOSPC" unless `bytes` more may be written. */
@@ -74,9 +77,10 @@ export class ChunkDirectory implements ChunkFiles {
     return statSync(join(this.#path, name)).size;
   }
 
-  read(name: string, position: number, size: number): Uint8Array {
-    const path = join(this.#path, name);
-    return withFile(path, "r", (file) => readInto(file, position, new Uint8Array(size)));
+  read(name: string, position: number, size: number, scratch?: Uint8Array): Uint8Array {
+    const fits = scratch !== undefined && size <= scratch.length;
+    const buffer = fits ? scratch.subarray(0, size) : new Uint8Array(size);
+    return withFile(join(this.#path, name), "r", (file) => readInto(file, position, buffer));
   }
 
   withOpen<T>(name: string, use: (file: OpenFile) => T): T {

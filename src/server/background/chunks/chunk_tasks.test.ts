@@ -627,3 +627,12 @@ test("chunks: a failed read is remembered across a restart, until the file is re
   run({ kind: "verify", chunk });
   expect(readdirSync(directory)).toEqual([chunkFileName(chunk)]);
 });
+
+test("chunks: a read of one batch keeps its result, and not the rest of its block", () => {
+  const sizes = [100, 200, 70_000, 300_000];
+  const log = sizes.map((size, i) => single(i, `k${i}`, "x".repeat(size)));
+  clean(log);
+  const results = sizes.map((_, from) => read({ kind: "batches", from, bytesMax: 1 }));
+  expect(results).toEqual(log);
+  expect(results[0]?.buffer.byteLength).toBeLessThan(1000);
+});

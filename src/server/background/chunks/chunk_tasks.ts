@@ -29,6 +29,8 @@ const markerSuffix = ".corrupt";
 
 /** Each holds 32 KiB for a chunk of 64 MiB. */
 const keptReadersMax = 128;
+/** Fits a block of small batches. */
+const scratchBytes = 128 * 1024;
 
 interface Pass {
   readonly records: RecordFilter;
@@ -43,6 +45,8 @@ export class ChunkTasks {
   readonly #passes = new Map<number, Pass>();
   /** By file name, least recently used first. */
   readonly #readers = new Map<string, ChunkReader>();
+  /** Those readers share it. Allocated on first use. */
+  #scratch: Uint8Array | undefined;
 
   /** `recordsBytesMax` limits the decompressed size of a batch. */
   constructor(files: ChunkFiles, recordsBytesMax = decompressedBatchBytesMax) {
@@ -187,18 +191,25 @@ export class ChunkTasks {
         reader.lookUp(query.kind, query.value, query.from, this.#recordsBytesMax),
       );
     if (query.kind === "producers") return new ChunkReader(this.#files, chunk).producers();
-    const reader =
-      query.bytesMax <= 1 ? this.#keptReader(chunk) : new ChunkReader(this.#files, chunk);
-    return reader.batches(query.from, query.bytesMax);
+    const { from, bytesMax } = query;
+    if (bytesMax > 1) return new ChunkReader(this.#files, chunk).batches(from, bytesMax);
+    const batch = this.#keptReader(chunk).batches(from, bytesMax);
+    return batch.buffer === this.#scratch?.buffer ? batch.slice() : batch;
   }
 
   /**
    * A read by key takes single batches, and the index of a chunk costs more to load than one of its blocks.
    * A chunk never changes, and a reader holds no file open, so a kept one still finds a deleted file absent.
+   * It reads into `#scratch`, because a new buffer for each block costs more than a copy of the batch.
    */
   #keptReader(chunk: ChunkName): ChunkReader {
     const name = chunkFileName(chunk);
-    const reader = this.#readers.get(name) ?? new ChunkReader(this.#files, chunk);
+    const scratch = (this.#scratch ??= new Uint8Array(scratchBytes));
+    const files: Pick<ChunkFiles, "size" | "read"> = {
+      size: (file) => this.#files.size(file),
+      read: (file, position, size) => this.#files.read(file, position, size, scratch),
+    };
+    const reader = this.#readers.get(name) ?? new ChunkReader(files, chunk);
     this.#readers.delete(name);
     this.#readers.set(name, reader);
     const [oldest = ""] = this.#readers.keys();
