@@ -27,6 +27,8 @@ export const CancelDelayedByKey = api("CancelDelayedByKey", {
     key: bytes,
     /** 0, or the `nextOffset` of the previous response. */
     fromOffset: int64,
+    /** Up to 999 further keys, for an erasure. Below feature level 11, a node may ignore them. */
+    otherKeys: array(bytes).tag(0),
   },
   response: {
     errorCode: int16,

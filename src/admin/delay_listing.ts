@@ -111,18 +111,19 @@ export async function scanDelayed(
 /**
  * Cancels the waiting records and schedules that would be delivered with this key, and returns their number.
  * It reads all waiting records. After an error, some may be canceled, and the call can be repeated.
- * It adds the canceled IDs that it learns to `ids`.
+ * It adds the canceled IDs that it learns to `ids`. The same read covers `otherKeys`, which need feature level 11.
  */
 export async function cancelDelayedByKey(
   leader: Endpoint,
   topic: string,
   key: Uint8Array,
-  ids?: Uint8Array[],
+  { ids, otherKeys = [] }: { ids?: Uint8Array[]; otherKeys?: readonly Uint8Array[] } = {},
 ): Promise<number> {
   let count = 0;
   for (let fromOffset = 0; fromOffset >= 0;) {
     const token = topicId(newCancelToken());
-    const response = await leader.call("CancelDelayedByKey", { topic, token, key, fromOffset });
+    const query = { topic, token, key, fromOffset, otherKeys };
+    const response = await leader.call("CancelDelayedByKey", query);
     count += checkResult(leader, response, `topic ${topic}`).canceledCount;
     ids?.push(...response.ids.map((id) => new Uint8Array(id)));
     fromOffset = response.nextOffset;

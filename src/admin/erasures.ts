@@ -161,10 +161,10 @@ async function findPermissions(host: ErasureHost): Promise<(operation: AclOperat
 
 async function cancelWaiting(host: ErasureHost, keys: readonly Uint8Array[], mayRead: boolean) {
   const { topic } = host;
-  let canceledCount = 0;
   const { count } = await host.atDelayLeader((leader) => describeDelays(leader, topic));
-  for (const key of count === 0 ? [] : keys)
-    canceledCount += await host.atDelayLeader((leader) => cancelDelayedByKey(leader, topic, key));
+  const cancel = (leader: Endpoint) =>
+    cancelDelayedByKey(leader, topic, elementAt(keys, 0), { otherKeys: keys.slice(1) });
+  const canceledCount = count === 0 ? 0 : await host.atDelayLeader(cancel);
   // The lookup of an ID that no record has returns once the deliveries that have begun are complete.
   if (mayRead)
     await host.atDelayLeader((leader) => lookUpDelayed(leader, topic, randomUUID(), true));

@@ -111,6 +111,6 @@ function cancelDelayedJobs(
   return atDelayLeader(host, topic, async (node) =>
     key === undefined
       ? Number((await cancelDelayed(node, topic, [id], token))[0] === true)
-      : cancelDelayedByKey(node, topic, key, idsOfKey),
+      : cancelDelayedByKey(node, topic, key, { ids: idsOfKey }),
   );
 }

@@ -52,7 +52,7 @@ export function cancelByIds(
 /** Cancels up to `cancelsPerRequestMax` records, in a bounded part of the log. */
 export function cancelByKey(
   partition: DelayPartition,
-  { key, fromOffset }: { readonly key: Uint8Array; readonly fromOffset: number },
+  { keys, fromOffset }: { readonly keys: readonly Uint8Array[]; readonly fromOffset: number },
   request: CancelRequest,
   done: Done<CanceledByKey>,
   isPending: () => boolean,
@@ -84,7 +84,7 @@ export function cancelByKey(
     };
     inRound(partition, select, write, done);
   };
-  const query = { key, fromOffset, countMax: cancelsPerRequestMax, range: null };
+  const query = { keys, fromOffset, countMax: cancelsPerRequestMax, range: null };
   partition.list(query, request.owner, cancel, isPending);
 }
 

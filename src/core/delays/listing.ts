@@ -6,14 +6,15 @@ import { hasBytesAt } from "../../base/arrays.ts";
 import type { Steps } from "../../base/steps.ts";
 import { lookupWaitMsMax } from "../../limits/limits.ts";
 import type { Timing } from "../../wire/delayed_records.ts";
+import { digestOfKey } from "../../wire/record_keys.ts";
 import { type DelayLog, sizeOf } from "./delay_log.ts";
 import type { DelayState } from "./delay_state.ts";
 import type { DueRecord } from "./due_window.ts";
 import { compare, copyOf, isBefore, last, type Page, type Place } from "./pages.ts";
 
 export interface Query {
-  /** Only the records that are delivered with this key. */
-  readonly key: Uint8Array | null;
+  /** Only the records that are delivered with one of these keys. */
+  readonly keys: readonly Uint8Array[] | null;
   readonly fromOffset: number;
   readonly countMax: number;
   /** Selects the first records of (after, until] in the order of delivery, instead of those of the log. */
@@ -84,18 +85,28 @@ class Selection {
   }
 }
 
+function keyTestOf(keys: readonly Uint8Array[]): (timing: Timing, records: Uint8Array) => boolean {
+  const byDigest = Map.groupBy(keys, (key) => digestOfKey(key));
+  return ({ keyStart, keySize }, records) =>
+    keySize >= 0 &&
+    byDigest
+      .get(digestOfKey(records, keyStart, keyStart + keySize))
+      ?.some((key) => hasBytesAt(records, keyStart, keySize, key)) === true;
+}
+
 export function* findWaiting(
   log: DelayLog,
   state: DelayState,
   query: Query,
   owner: string,
 ): Steps<Found> {
-  const { key, range } = query;
+  const { keys, range } = query;
+  const hasKey = keys && keyTestOf(keys);
   const { pages, window } = state;
   const { readBytes } = log.shared.limits;
   const selection = new Selection(query, range?.until ?? last);
   // The window has the records before a page's mark, which for the first records saves all reads.
-  const usesWindow = range !== null && key === null;
+  const usesWindow = range !== null && keys === null;
   const addWindow = (): void => {
     for (const record of usesWindow ? window.records() : []) selection.add(record);
   };
@@ -105,7 +116,7 @@ export function* findWaiting(
   const isWanted = (timing: Timing, records: Uint8Array): boolean =>
     timing.offset >= query.fromOffset &&
     selection.isWanted(timing) &&
-    (key === null || hasBytesAt(records, timing.keyStart, timing.keySize, key));
+    (hasKey === null || hasKey(timing, records));
   const scan = log.openScan(owner);
   const deadline = log.host.now + lookupWaitMsMax / 4;
   addWindow();

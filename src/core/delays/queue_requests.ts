@@ -164,7 +164,7 @@ function cancel(
     );
   cancelByKey(
     partition,
-    { key, fromOffset },
+    { keys: [key], fromOffset },
     request,
     (result) =>
       typeof result === "number"

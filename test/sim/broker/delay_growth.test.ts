@@ -147,12 +147,36 @@ test("delays: waiting records are listed by due time and by key, and canceled by
   await expect(scanDelayed(endpoint, "t", { limit: 0 })).rejects.toThrow("limit must be");
 });
 
+test("delays: a cancel of many keys reads the waiting records once", async () => {
+  const fixture = new DelayFixture(1, { ...small, readBytes: 4000, windowBytes: 30_000 });
+  const sends = shuffled(1000, fixture.cluster.wall + dayMs).map((send, i) => ({
+    ...send,
+    ...(i % 10 > 0 && { key: `k${i}` }),
+  }));
+  for (let i = 0; i < sends.length; i += 20) fixture.send(sends.slice(i, i + 20));
+  const keys = Array.from({ length: 1000 }, (_, i) => bytesOf(`k${2 * i + 1}`));
+  const cancel = (otherKeys: Uint8Array[]) =>
+    cancelDelayedByKey(fixture.endpoint, "t", bytesOf("k2"), { otherKeys });
+  await expect(cancel(keys)).rejects.toThrow("at most 1000 keys");
+  fixture.readBytes = 0;
+  expect(await cancel(keys.slice(0, 999))).toBe(501);
+  expect(fixture.readBytes).toBeLessThan(sends.length * 400);
+  const kept = sends.filter((_, i) => i % 2 === 0 && i !== 2);
+  expect(await idsOf(fixture, listDelayed, { limit: 1000 })).toEqual(idsByDue(kept));
+});
+
 test("delays: a retried cancel by key gets the same count, and listings take turns", () => {
   const fixture = new DelayFixture(1, {});
   const { cluster } = fixture;
   fixture.send(["a", "b"].map((id) => ({ id, key: "k", due: cluster.wall + dayMs })));
   const node = fixture.leaderOf();
-  const request = { topic: "t", token: "A".repeat(21) + "Q", key: bytesOf("k"), fromOffset: 0 };
+  const request = {
+    topic: "t",
+    token: "A".repeat(21) + "Q",
+    key: bytesOf("k"),
+    fromOffset: 0,
+    otherKeys: [],
+  };
   node.heldReads = [];
   const calls = [1, 2, 3, 4, 5, 6].map((i) => node.send("CancelDelayedByKey", 0, request, i));
   cluster.tick(20);

@@ -257,7 +257,13 @@ test("delays: only the ACLs of the target count, and Write creates the delay top
     const headers = [textHeader(DelayHeader.delayMs, 1e6), textHeader(DelayHeader.key, "k")];
     const batch = buildBatch([{ key: bytesOf("a"), value: noBytes, timestamp: -1, headers }]);
     as(user, "Produce", 9, produceRequest(batch, { name }));
-    const request = { topic: "t", token: token.repeat(22), key: bytesOf("k"), fromOffset: 0 };
+    const request = {
+      topic: "t",
+      token: token.repeat(22),
+      key: bytesOf("k"),
+      fromOffset: 0,
+      otherKeys: [],
+    };
     return as(user, "CancelDelayedByKey", 0, request);
   };
   expect([cancelByKey("writer", "Q"), cancelByKey("ANONYMOUS", "g")]).toMatchObject([

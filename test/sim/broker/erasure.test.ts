@@ -277,7 +277,7 @@ test("erasure: a key's canceled records leave the files of the delay topic too",
   ];
   const waiting = { key: Buffer.from("id"), value: Buffer.from("secret"), headers, timestamp: -1 };
   expect(produceBatch(ledger.wait(500).leader, buildBatch([waiting]), { name })?.errorCode).toBe(0);
-  const cancel = { topic: "t", key: Buffer.from("a"), token: "1".padEnd(22, "A") };
+  const cancel = { topic: "t", key: Buffer.from("a"), token: "1".padEnd(22, "A"), otherKeys: [] };
   expect(begin(ledger.leader, "CancelDelayedByKey", 0, cancel as never)().canceledCount).toBe(1);
   const lagOf = () => ledger.cluster.image.topicByName(name)?.configs.maxCompactionLagMs;
   expect(lagOf()).toBe(intervalMs);

@@ -30,7 +30,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const after = { due: request.afterDeliverAt, order: request.afterOrder, offset: Infinity };
   const until = { due: request.untilDeliverAt, order: request.untilOrder, offset: Infinity };
   const query = {
-    key: key && new Uint8Array(key),
+    keys: key && [new Uint8Array(key)],
     fromOffset: Math.max(0, fromOffset),
     countMax: Math.max(1, Math.min(listedRecordsMax, request.limit)),
     range: request.isByDueTime ? { after, until } : null,

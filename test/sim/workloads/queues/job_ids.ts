@@ -281,7 +281,7 @@ export class IdUsers {
       [count, fromOffset] = yield* this.#repeat(function* (): Task<[number, number] | null> {
         const node = client.guessLeader(delayTopic, 0);
         if (how === "cancelByKey") {
-          const request = { ...fields, key: bytes, fromOffset };
+          const request = { ...fields, key: bytes, fromOffset, otherKeys: [] };
           const response = yield* client.request(node, "CancelDelayedByKey", 0, request);
           return response && isOk(response) ? [response.canceledCount, response.nextOffset] : null;
         }
