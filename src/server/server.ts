@@ -51,7 +51,7 @@ import {
   standardError,
 } from "./observability/log.ts";
 import type { Registry } from "prom-client";
-import type { Startup } from "./startup.ts";
+import { findDataBeforeRecovery, type Startup } from "./startup.ts";
 import { Activity, ActivityLabels, countActivity } from "./process/stall_detector.ts";
 import { Ticker } from "./process/ticker.ts";
 import { bindFailure } from "./process/ports.ts";
@@ -148,7 +148,7 @@ class Node {
       });
     }
     sizeBatchWorkers(config.memory);
-    const disk = new Disk(directory.log);
+    const disk = new Disk(directory.log, findDataBeforeRecovery(config.server.data_dir));
     const chunks = new ChunkWorkers(
       config.server.data_dir,
       config.memory,

@@ -2,7 +2,7 @@
 // metadata replay. The rest of the server is imported during the replay.
 
 import { manifestLimits } from "../contracts/host/remote_tasks.ts";
-import { existsSync, mkdirSync } from "node:fs";
+import { existsSync, readdirSync, mkdirSync } from "node:fs";
 import { resolve } from "node:path";
 import { newActivityCounters } from "./process/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
@@ -31,6 +31,13 @@ import { readTextFile } from "./config/text_file.ts";
 
 /** Exists while `pyralog recover` replaces the contents of a data directory. */
 export const interruptedRecoveryFile = "RECOVERY_INTERRUPTED";
+/** Starts the name of the subdirectory to which it moves the old contents. */
+export const beforeRecoveryPrefix = "before-recovery-";
+
+export function findDataBeforeRecovery(dataDir: string): string[] {
+  const names = readdirSync(dataDir).filter((name) => name.startsWith(beforeRecoveryPrefix));
+  return names.map((name) => resolve(dataDir, name));
+}
 
 export interface StartOptions {
   readonly configFile: string | null;

@@ -396,6 +396,8 @@ export interface DiskEffects {
   segmentUsage(): SegmentUsage;
   /** The time since the earliest erasure deadline that a segment file has not met, or 0 (ADR 83). */
   erasureOverdueMs(): number;
+  /** Whether the data directory still has the old data that `pyralog recover` has set aside. */
+  hasDataBeforeRecovery(): boolean;
   /** Changes when the disk completes its oldest request, which a read may be queued after. */
   readProgress(): number;
   /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */

@@ -9,7 +9,7 @@
 import fs from "node:fs";
 import { join } from "node:path";
 import { syncDirectory } from "../../platform/platform.ts";
-import { interruptedRecoveryFile } from "../startup.ts";
+import { beforeRecoveryPrefix, interruptedRecoveryFile } from "../startup.ts";
 
 export const stagingName = "recovering";
 const directoryEntries = ["identity", "boot", "LOCK", "reserve", "log", "chunks", "meta"];
@@ -36,7 +36,7 @@ export function isInstallInterrupted(dataDir: string): boolean {
 export function finishInstall(dataDir: string): Installed {
   const marker = join(dataDir, interruptedRecoveryFile);
   const [clusterId = "", startedAt] = fs.readFileSync(marker, "utf8").split(" ");
-  const previous = join(dataDir, `before-recovery-${startedAt}`);
+  const previous = join(dataDir, `${beforeRecoveryPrefix}${startedAt}`);
   const staging = join(dataDir, stagingName);
   const staged = join(dataDir, "recovered");
   syncDirectory(dataDir, true);

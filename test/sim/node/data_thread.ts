@@ -304,6 +304,10 @@ export class DataThread implements Effects {
     return 0; // The simulated store erases a batch when it deletes it.
   }
 
+  hasDataBeforeRecovery(): boolean {
+    return false;
+  }
+
   segmentUsage(): SegmentUsage {
     return { liveBytes: 0, reclaimableBytes: 0 }; // The simulated store has no segments.
   }

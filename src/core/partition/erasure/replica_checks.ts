@@ -33,6 +33,8 @@ const waits: Record<Exclude<Response["wait"], "nothing">, (node: NodeId) => stri
   deletion: (node) => `node ${node} to copy the new chunks and delete the old data`,
   segments: (node) =>
     `node ${node} to rewrite its segment files, which needs free space and storage.merge_rate above 0`,
+  recovery: (node) =>
+    `the deletion of before-recovery-* in the data directory of node ${node}, which has the records from before "pyralog recover"`,
 };
 
 export class ReplicaChecks implements PartitionFeature {
@@ -118,6 +120,7 @@ export class ReplicaChecks implements PartitionFeature {
     if (!chunks.isListed || chunks.hasReplaced(slot) || !streams.isTrimmedTo(slot, end))
       return "deletion";
     if (settings.isMergingOff === true) return "segments";
+    if (dueAt > 0 && effects.disk.hasDataBeforeRecovery()) return "recovery";
     const isErased = dueAt === 0 || ownWall - effects.disk.erasureOverdueMs() > dueAt;
     return isErased ? "nothing" : "segments";
   }

@@ -223,7 +223,7 @@ export const messageTables = {
     type: 83,
     fields: {
       request,
-      wait: oneOf("nothing", "metadata", "deletion", "segments"),
+      wait: oneOf("nothing", "metadata", "deletion", "segments", "recovery"),
       highWatermark: numberAt(32),
       dueAt: numberAt(40),
       isLeader: countAt(52),
