@@ -3,11 +3,13 @@
 import { describeErasure, eraseKeys } from "../admin/admin.ts";
 import { type Client, KafkaError } from "../client/client.ts";
 import { erasureKeysMax } from "../contracts/operations/erasures.ts";
-import { describeErasing, erasureStateMeanings } from "../text/erasures.ts";
+import { describeEncodedKeys, describeErasing, erasureStateMeanings } from "../text/erasures.ts";
 import { plural } from "../text/plural.ts";
-import { usageError } from "./command_error.ts";
+import { callApi, findHttpAddress } from "./cluster.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { toDisplayText } from "./record_printer.ts";
+import { search } from "./search.ts";
 import { confirm, type Format, printMessage, showOne } from "./terminal.ts";
 
 interface KeyOptions {
@@ -27,6 +29,39 @@ function keysOf({ key = [], keyBase64 = [] }: KeyOptions): Uint8Array[] {
     }
   };
   return [...key.map((text) => Buffer.from(text)), ...keyBase64.map(decode)];
+}
+
+/** Only the HTTP API has the registry, and an erasure must also work without it. */
+async function hasKeySchema(target: Target, topic: string): Promise<boolean> {
+  const path = `/registry/subjects/${encodeURIComponent(topic)}-key/versions?deleted=true`;
+  try {
+    await callApi(target, await findHttpAddress(target), path);
+    return true;
+  } catch (error) {
+    if (!(error instanceof CommandError)) throw error;
+    if (error.code !== CommandExit.notFound)
+      printMessage(`warning: cannot check whether the keys have a schema: ${error.message}`);
+    return false;
+  }
+}
+
+/** Fails if the text of a key is not what the topic stores, and then names the stored forms. */
+async function checkTextKeys(target: Target, topic: string, { key: texts = [] }: KeyOptions) {
+  const [key] = texts;
+  if (key === undefined || !(await hasKeySchema(target, topic))) return;
+  const forms = new Set<string>();
+  try {
+    await search(target, [{ topic }], { key }, Infinity, async (_topic, _partition, records) => {
+      for (const each of records) forms.add(`--key-base64 ${each.key?.toBase64()}`);
+      return "";
+    });
+  } catch (error) {
+    // An erasure needs no permission to read.
+    if (!(error instanceof CommandError)) throw error;
+  }
+  const next =
+    forms.size === 0 ? "pass them with --key-base64" : `for "${key}", use ${[...forms].join(" ")}`;
+  throw usageError(describeEncodedKeys(topic), next);
 }
 
 /** A count of 0 shows a key that is misspelled, or that is stored in another encoding. */
@@ -67,6 +102,7 @@ export async function erase(
       // A topic that cannot erase fails before the question.
       await describeErasure(host, first);
       notice.pause();
+      await checkTextKeys(target, topic, options);
       if (options.yes !== true) {
         await printCount(client, topic, keys, subject);
         printMessage(describeErasing(topic));
@@ -87,6 +123,7 @@ export async function describe(target: Target, format: Format, topic: string, op
   const status = await withClient(target, (client) =>
     describeErasure(client.erasureHost(topic), key),
   );
+  await checkTextKeys(target, topic, options);
   const timeOf = (ms: number | null) => (ms === null ? "-" : new Date(ms).toISOString());
   await showOne(format, status, [
     ["State", status.state],

@@ -9,9 +9,14 @@ import { registryOf } from "../schemas/loader.ts";
 /** Whether the registry has, or has had, a schema for the topic's keys under the usual subject. */
 export async function hasKeySchema(session: Session, { name }: Topic): Promise<boolean> {
   if (session.gateway.describeTopic(schemasTopic) === undefined) return false;
+  const state = await (await registryOf(session)).current();
+  return state.versionsOf(`${name}-key`).length > 0;
+}
+
+/** Like `hasKeySchema`, but true while the registry is unavailable. */
+export async function mayHaveKeySchema(session: Session, topic: Topic): Promise<boolean> {
   try {
-    const state = await (await registryOf(session)).current();
-    return state.versionsOf(`${name}-key`).length > 0;
+    return await hasKeySchema(session, topic);
   } catch (error) {
     // A search should work while the registry is unavailable, and a wrong "yes" only makes it read more.
     if (error instanceof Problem || error instanceof RegistryError) return true;

@@ -29,7 +29,12 @@ import { Varints } from "../../wire/varints.ts";
 import type { Schemas } from "../schemas/serde.ts";
 import { decompressReasons, decompressRecords } from "../../server/validation/compression.ts";
 import { compileExpression, type Predicate } from "./expression.ts";
-import { type Decoded, type Formats, renderRecord } from "../../record_codec/record_codec.ts";
+import {
+  type Decoded,
+  type Formats,
+  keyTextOf,
+  renderRecord,
+} from "../../record_codec/record_codec.ts";
 import { SchemaDecoder } from "./schema_decoder.ts";
 import { TextFinder } from "./text_finder.ts";
 
@@ -59,6 +64,8 @@ export interface ScanTask {
   readonly limit: number;
   /** Returns the last `limit` matches in reverse, instead of stopping at the first `limit`. */
   readonly isNewestFirst: boolean;
+  /** By `keyTextOf` a stored key, the offset below which its records are erased. Absent if that does not matter. */
+  readonly erasedBelow?: ReadonlyMap<string, number> | undefined;
 }
 
 export interface ScanResult {
@@ -74,6 +81,8 @@ export interface ScanResult {
   readonly failure: string;
   /** Schemas that the records from `end` on need. */
   readonly missing: readonly SchemaId[];
+  /** The stored keys of the matches that `erasedBelow` lacks, and the first such offset of each. */
+  readonly uncheckedKeys: ReadonlyMap<string, number>;
 }
 
 /** A task ends after this long, so that searches alternate and notice a cancellation. */
@@ -105,6 +114,7 @@ class Scan {
   readonly #decodedParts: readonly RecordPart[];
   readonly #fields = new Varints();
   readonly #matches: { offset: number; json: string }[] = [];
+  readonly #uncheckedKeys = new Map<string, number>();
   /** The next occurrence of the text in the current batch, and the next escape that may hide it. */
   #textAt = -1;
   #escapeAt = -1;
@@ -160,6 +170,7 @@ class Scan {
       failed: this.#failed,
       failure: this.#failure,
       missing: [...this.#schemas.missing],
+      uncheckedKeys: this.#uncheckedKeys,
     };
   }
 
@@ -269,13 +280,22 @@ class Scan {
     return false;
   }
 
+  #isErased({ key, offset }: StoredRecord): boolean {
+    const { erasedBelow } = this.#task;
+    if (erasedBelow === undefined || key === null) return false;
+    const text = keyTextOf(key);
+    const end = erasedBelow.get(text);
+    if (end === undefined) this.#uncheckedKeys.getOrInsert(text, offset);
+    return end !== undefined && offset < end;
+  }
+
   #test(record: StoredRecord): void {
     const { partition, formats } = this.#task;
     this.#schemas.require(record, this.#decodedParts);
     if (this.#schemas.missing.size > 0) return;
     const decoded: Partial<Record<RecordPart, Decoded>> = {};
     const decode = (part: RecordPart) => (decoded[part] ??= this.#schemas.decode(record, part));
-    if (!hasKey(this.#task.filter, record, decode)) return;
+    if (!hasKey(this.#task.filter, record, decode) || this.#isErased(record)) return;
     if (this.#text !== null && !hasText(this.#text, record, decode)) return;
     const outcome = attempt(() => this.#predicate?.(partition, record, decode) ?? true);
     if (outcome.kind === "error") return void this.#fail(firstLine(outcome.message));

@@ -11,6 +11,7 @@ import type { Topic } from "../../core/metadata/metadata.ts";
 import { batchBaseOffset } from "../../wire/batch.ts";
 import type { Isolation } from "../../wire/markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
+import { findLastMarker } from "../gateway/key_markers.ts";
 import { type FetchedPartition, Poll, readUntilAborted } from "../gateway/poll.ts";
 import type { Session } from "../gateway/session.ts";
 import { reserve } from "../../server/process/reservations.ts";
@@ -74,6 +75,8 @@ export class Search {
   readonly #options: SearchOptions;
   /** The matches. */
   readonly #memory: Holding;
+  /** By partition, the `erasedBelow` of its scans. With a schema, one key can have several stored forms. */
+  readonly #erasures = new Map<number, Map<string, number>>();
   #schemas: SchemaSelection | null = null;
   #count = 0;
   #size = 0;
@@ -143,6 +146,7 @@ export class Search {
       const fetched = await this.#fetch(range, range.start, signal);
       if (fetched.kind === "none") return fetched.rest;
       const result = await this.#scan(window, fetched.records, fetched.aborted);
+      if (await this.#hasErased(range, result)) continue;
       this.#accept(result);
       const hasOnlyLoadedSchemas = result.end === range.start && result.missing.length > 0;
       if (!hasOnlyLoadedSchemas) return { ...range, start: result.end };
@@ -165,6 +169,7 @@ export class Search {
         start = Math.max(range.start, Math.min(start, batchStart));
       }
       const result = await this.#scan({ ...range, start }, fetched.records, fetched.aborted);
+      if (await this.#hasErased(range, result)) continue;
       if (result.end >= range.end) {
         this.#accept(result);
         return { ...range, end: result.start };
@@ -200,6 +205,7 @@ export class Search {
 
   async #scan(window: OffsetRange, batches: Uint8Array, aborted: ScanTask["aborted"]) {
     const { filter, formats, limit, order } = this.#options;
+    const hidesErased = filter.key !== undefined && this.#topic.configs.isErasable;
     const result = await runScan(this.#session, {
       kind: "scan",
       ...window,
@@ -211,6 +217,7 @@ export class Search {
       schemas: this.#schemas,
       limit: limit - this.#count,
       isNewestFirst: order === "newest",
+      erasedBelow: hidesErased ? this.#erasuresOf(window) : undefined,
     });
     recordStats.records += result.scanned;
     if (result.missing.length > 0) {
@@ -218,6 +225,24 @@ export class Search {
       this.#schemas = await selectSchemas(this.#session, ids.slice(0, schemasMax));
     }
     return result;
+  }
+
+  #erasuresOf({ partition }: OffsetRange): Map<string, number> {
+    return this.#erasures.getOrInsertComputed(partition, () => new Map());
+  }
+
+  /** Looks up the markers of the keys that a step has met first. True if the step must be repeated. */
+  async #hasErased(range: OffsetRange, { uncheckedKeys }: ScanResult): Promise<boolean> {
+    const from = [partitionIndex(range.partition), range.start] as const;
+    const { isolation } = this.#options;
+    let hasErased = false;
+    for (const [text, first] of uncheckedKeys) {
+      const key = Buffer.from(text, "latin1");
+      const marker = await findLastMarker(this.#session, this.#topic, key, from, isolation);
+      this.#erasuresOf(range).set(text, marker ?? 0);
+      hasErased ||= marker !== null && first < marker;
+    }
+    return hasErased;
   }
 
   #accept({ body, count, scanned, failed, failure }: ScanResult): void {

@@ -784,7 +784,7 @@ export const ErasureState = {
   UNSPECIFIED: 0,
 
   /**
-   * The key is not erased.
+   * The key has no marker. It was never erased, or retention or a trim has deleted the marker.
    *
    * @generated from enum value: ERASURE_STATE_NONE = 1;
    */

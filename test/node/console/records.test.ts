@@ -437,7 +437,7 @@ test("console: erasure is turned on, a key is erased, and a search shows only it
   await dialog.getByRole("button", { name: "Turn on" }).click();
   await ui.page.getByLabel("Exact key").fill("alice");
   await ui.click("Check");
-  await ui.see("The key is not erased.");
+  await ui.see("The key has no marker.");
   await ui.click("Erase");
   await dialog.getByRole("textbox").fill("alice");
   await dialog.getByRole("button", { name: "Erase", exact: true }).click();

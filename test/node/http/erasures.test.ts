@@ -161,8 +161,10 @@ test("erasure: it cancels the key's waiting records and schedules, and no others
   await topic.send("later", { key, id: "a", delayMs: hourMs });
   await topic.schedule("hourly", { key, id: "b", everyMs: hourMs });
   await topic.send("later", { key: "bob", id: "c", delayMs: hourMs });
-  const { body } = await send(`${urlOf("waiting")}/erasures`, "POST", { keys: [key, key] });
-  expect(body).toEqual({ canceledCount: 2 });
+  await topic.send("later", { key: "carol", id: "d", delayMs: hourMs });
+  const keys = [key, key, "carol"];
+  const { body } = await send(`${urlOf("waiting")}/erasures`, "POST", { keys });
+  expect(body).toEqual({ canceledCount: 3 });
   expect((await topic.listWaiting()).records.map(({ id }) => id)).toEqual(["c"]);
 });
 
@@ -247,6 +249,36 @@ test("erasure: the CLI counts the key's records, and asks first", async () => {
   expect(await run([...args, "--key-base64", btoa("bob"), "--yes"])).toMatchObject({ code: 0 });
   expect((await run(["topic", "erasure", "cli", "--key", "bob"])).out).toMatch(/^State +hidden$/m);
   expect(await read("cli")).toEqual({ values: [], wasErased: true });
+});
+
+test("erasure: a key with a schema is erased by its stored bytes, and no search shows its records", async () => {
+  await client.topic("typed").declare({ partitions: 3, orderBy: "key", configs });
+  const url = urlOf("typed");
+  const write = (value: string) =>
+    send(`${url}/records?keySubject=typed-key`, "POST", { key, value });
+  // Each version of the schema gives the key other bytes.
+  for (const schema of ['"string"', '{"type":"string","logicalType":"account"}']) {
+    await send(`${node.base()}/registry/subjects/typed-key/versions`, "POST", { schema });
+    await write("old");
+  }
+  const search = async (options = {}) =>
+    (await send(`${url}/search`, "POST", { key, ...options })).body.records.map(textOf).sort();
+
+  const rejected = [
+    await send(`${url}/erasures`, "POST", { keys: [key] }),
+    await get(`${url}/erasures?key=${key}`),
+  ];
+  for (const { body } of rejected) expect(body.detail).toContain("have a schema");
+  expect(await run(["topic", "erasure", "typed", "--key", key])).toMatchObject({ code: 2 });
+  const { code, err } = await run(["topic", "erase", "typed", "--key", key, "--yes"]);
+  const forms = err.match(/--key-base64 \S+/g)?.flatMap((each) => each.split(" ")) ?? [];
+  expect([code, forms.length, await search()]).toEqual([2, 4, ["old", "old"]]);
+
+  expect(await run(["topic", "erase", "typed", ...forms, "--yes"])).toMatchObject({ code: 0 });
+  await write("new");
+  for (const order of ["any", "oldest", "newest"])
+    expect(await search({ order })).toEqual(["marker", "marker", "new"]);
+  expect(await search({ text: "old" })).toEqual([]);
 });
 
 test("erasure: a group passes a marker to onErased, and never to its handler or a dead letter", async () => {
@@ -357,7 +389,9 @@ test("erasure: an import keeps a marker's place among the records of its key", a
   await Promise.all(["in-cli", "in-http"].map((name) => createLedger(name)));
   expect((await run(["import", "in-cli", "-"], lines)).err).toContain("imported 4 records");
   const { body } = await send(`${urlOf("in-http")}/records`, "POST", lines, linesType);
-  expect([...(String(body).match(/"offset":\d+/g) ?? [])]).toEqual([3, 4, 5, 6].map((n) => `"offset":${n}`));
+  expect([...(String(body).match(/"offset":\d+/g) ?? [])]).toEqual(
+    [3, 4, 5, 6].map((n) => `"offset":${n}`),
+  );
   for (const name of ["in-cli", "in-http"])
     expect(await read(name)).toEqual({ values: ["new", "newer"], wasErased: true });
 });

@@ -3,12 +3,15 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { describeErasure, eraseKeys } from "../../../admin/admin.ts";
 import { erasureKeysMax } from "../../../contracts/operations/erasures.ts";
-import { erasureStateMeanings } from "../../../text/erasures.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import { RegistryError } from "../../../registry/contract.ts";
+import { describeEncodedKeys, erasureStateMeanings } from "../../../text/erasures.ts";
 import { keyHeader } from "../../gateway/conditions.ts";
 import { erasureHostOf } from "../../gateway/erasures.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Problem } from "../../gateway/problems.ts";
+import { busy, Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
+import { hasKeySchema } from "../../records/decoded_key.ts";
 import { jsonParser } from "../json.ts";
 import { keyListFields, keyOf, keyQuery } from "../key_query.ts";
 import { routeGroup } from "../route_group.ts";
@@ -59,6 +62,19 @@ const eraseHeaders = {
   ),
 };
 
+/** `field` names the parameter for the stored bytes. */
+async function checkTextKeys(session: Session, topic: Topic, field: string): Promise<void> {
+  if (!topic.configs.isErasable) return;
+  const hasSchema = await hasKeySchema(session, topic).catch((error: unknown) => {
+    throw error instanceof RegistryError ? busy() : error;
+  });
+  if (!hasSchema) return;
+  throw new Problem(
+    "validation",
+    `${describeEncodedKeys(topic.name)}. Send them as ${field}. A search for the key with keyFormat "base64" returns them, and "pyralog topic erase" lists them.`,
+  );
+}
+
 async function erase(
   session: Session,
   name: string,
@@ -69,14 +85,19 @@ async function erase(
     ...keys.flatMap((key) => keyOf({ key }) ?? []),
     ...keysBase64.map((key) => Uint8Array.fromBase64(key)),
   ];
-  const host = erasureHostOf(session, session.topic(name), idempotencyKey);
+  const topic = session.topic(name);
+  if (keys.length > 0) await checkTextKeys(session, topic, "keysBase64");
+  const host = erasureHostOf(session, topic, idempotencyKey);
   return { canceledCount: await eraseKeys(host, all) };
 }
 
-async function describe(session: Session, name: string, key: Uint8Array | undefined) {
-  const host = erasureHostOf(session, session.topic(name));
+async function describe(session: Session, name: string, query: Parameters<typeof keyOf>[0]) {
+  const key = keyOf(query);
+  const topic = session.topic(name);
   if (key === undefined)
     throw new Problem("validation", "the request has no key. Send key or keyBase64.");
+  if (query.key !== undefined) await checkTextKeys(session, topic, "keyBase64");
+  const host = erasureHostOf(session, topic);
   const { state, waitsFor, requestedAt, deadline } = await describeErasure(host, key);
   return {
     state,
@@ -113,7 +134,7 @@ export function erasureRoutes(gateway: Gateway) {
     )
     .get(
       "/v1/topics/:topic/erasures",
-      ({ session, params, query }) => describe(session, params.topic, keyOf(query)),
+      ({ session, params, query }) => describe(session, params.topic, query),
       {
         detail: {
           operationId: "getErasure",

@@ -1,7 +1,6 @@
 // The route that searches a topic. It is a POST, because search terms do not belong in the access
 // logs of proxies, and the ranges of a large topic do not fit in a URL.
 
-import { findLastMarker } from "../../gateway/key_markers.ts";
 import { pathOf } from "../../gateway/key_order.ts";
 import { KeyRead, lastCountOf } from "../../gateway/key_reads.ts";
 import { type Static, Type } from "@sinclair/typebox";
@@ -26,7 +25,7 @@ import {
 import { partitionOf, Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { formatPositions } from "../../../record_codec/record_codec.ts";
-import { decodedFormsOf, hasKeySchema } from "../../records/decoded_key.ts";
+import { decodedFormsOf, mayHaveKeySchema } from "../../records/decoded_key.ts";
 import { partitionsFor, Search } from "../../records/search.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
@@ -201,13 +200,12 @@ async function planLookup(
   key: Uint8Array | undefined,
   { key: text, keyFormat, partition, partitioner }: SearchRequest,
 ) {
-  const hasSchema = text !== undefined && (await hasKeySchema(session, topic));
+  const hasSchema = text !== undefined && (await mayHaveKeySchema(session, topic));
   const isDecoded = text !== undefined && (hasSchema || keyFormat === "schema");
   // A producer hashes the encoded key, which the text does not determine.
   const used = partitioner ?? (topic.wasAlwaysKeyed && !hasSchema ? "murmur2" : "any");
   const isLookup = key !== undefined && partition === undefined && used !== "any";
   return {
-    hasSchema,
     partitioner: used,
     keyed: isLookup ? partitionsFor(key, used, topic) : [],
     decodedKeys: isDecoded ? decodedFormsOf(text) : undefined,
@@ -256,24 +254,6 @@ async function resolveRanges(
   return { ranges, blocked, isPartial, isUnordered: isLastUnordered };
 }
 
-/** Leaves out what precedes the key's last erasure marker in each partition. */
-async function skipErased(
-  session: Session,
-  topic: Topic,
-  key: Uint8Array,
-  ranges: OffsetRange[],
-  { isolation }: SearchRequest,
-): Promise<OffsetRange[]> {
-  if (!topic.configs.isErasable) return ranges;
-  const rest: OffsetRange[] = [];
-  for (const { partition, start, end } of ranges) {
-    const from = [partitionOf(topic, partition), start] as const;
-    const marker = start < end ? await findLastMarker(session, topic, key, from, isolation) : null;
-    rest.push({ partition, start: Math.min(marker ?? start, Math.max(start, end)), end });
-  }
-  return rest;
-}
-
 function keyPathView(topic: Topic, key: Uint8Array) {
   const { home, moves, boundaries } = pathOf(topic, key);
   return {
@@ -288,12 +268,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   const { text, headers, expression, keyFormat, valueFormat, isolation } = body;
   const topic = session.topic(name);
   const key = keyOf(body);
-  const { hasSchema, partitioner, keyed, decodedKeys } = await planLookup(
-    session,
-    topic,
-    key,
-    body,
-  );
+  const { partitioner, keyed, decodedKeys } = await planLookup(session, topic, key, body);
   // With a schema, the text does not determine the stored bytes.
   const storedKey = decodedKeys === undefined ? key : undefined;
   const [first, ...otherPartitions] = keyed;
@@ -324,9 +299,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
     throw new Problem("validation", 'ranges is malformed. Send the "next" value of a response.', {
       pointer: "/ranges",
     });
-  const shown =
-    key === undefined || hasSchema ? ranges : await skipErased(session, topic, key, ranges, body);
-  const result = new Search(session, topic, shown, {
+  const result = new Search(session, topic, ranges, {
     filter: { key, decodedKeys, text, headers, expression },
     formats: { keyFormat, valueFormat },
     isolation,
