@@ -80,6 +80,8 @@ export const deleteQueue = fc
             }),
         };
         const { lost, kept } = await calls[via]();
+        // A client believes for 30 seconds that a queue is tracked, and a sequence has no clock.
+        system.admin.queues.jobsOf({ topic: topicName, group }).forgetTracking();
         if (withTopic && !dryRun) await system.createTopic();
         return { lost, kept };
       },
