@@ -34,6 +34,7 @@ import {
 } from "../../../contracts/log/prefix.ts";
 import { batchEndOffset } from "../../../wire/batch.ts";
 import { Throttle } from "../../replication/replication.ts";
+import type { Topic } from "../../metadata/metadata.ts";
 import { checkPrefix } from "../deletion_checks.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
@@ -76,6 +77,7 @@ interface PartitionLogs {
     readonly uploader: { needsPrefix(slot: Slot): boolean };
   };
   readonly erasures: {
+    onErasableChange(slot: Slot, topic: Topic): void;
     progressOf(slot: Slot, stored: ErasureProgress | null): ErasureProgress;
     hasUnstoredProgress(slot: Slot): boolean;
   };
@@ -279,6 +281,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (topic === undefined || !this.#logs.isOpen(slot)) return this.#remove(led);
     if (!topic.isCleaned && chunks.length === 0 && !image.isTiered(slot) && !this.#hasGarbage(led))
       return this.#remove(led);
+    if (topic.configs.isErasable) this.#logs.erasures.onErasableChange(slot, topic);
     const start = image.tailStartOf(slot);
     const highWatermark = this.#logs.highWatermarkOf(slot);
     if (led !== undefined) return led.tail.advanceTo(start, highWatermark);

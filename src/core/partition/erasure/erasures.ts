@@ -32,6 +32,7 @@ import type { HealthReason } from "../../../contracts/operations/health.ts";
 import { pluralWithExample } from "../../../text/plural.ts";
 import { roughDuration } from "../../../text/units.ts";
 import { digestOfKey } from "../../../wire/record_keys.ts";
+import type { Topic } from "../../metadata/metadata.ts";
 import type { Cleaner } from "../compaction/cleaner.ts";
 import { dirtyStartOf, unreadableMessageOf } from "../compaction/pass.ts";
 import { type Environment, erasureIntervalOf } from "../environment.ts";
@@ -94,19 +95,13 @@ export class Erasures implements PartitionFeature {
     this.#scheduler = new Scheduler(env, logs);
   }
 
-  onLeadershipGained(slot: Slot): void {
-    this.onChange(slot);
-  }
-
   onLeadershipLost(slot: Slot): void {
     this.#scheduler.remove(slot);
   }
 
-  onChange(slot: Slot): void {
-    const { image } = this.#env;
-    const topic = image.slotTopic(slot);
-    if (topic?.configs.isErasable !== true || !this.#logs.isOpen(slot)) return;
-    const { erasedTo = 0, steps = [] } = image.prefixOf(slot).erasure ?? {};
+  /** The cleaner reports each change of an open, erasable partition, so other topics cost nothing. */
+  onErasableChange(slot: Slot, topic: Topic): void {
+    const { erasedTo = 0, steps = [] } = this.#env.image.prefixOf(slot).erasure ?? {};
     const led = this.#scheduler.led.get(slot);
     // The change may be a pass or an upload.
     if (led !== undefined) led.visitAt = Math.min(led.visitAt, this.#env.now + roundMs);
