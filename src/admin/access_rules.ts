@@ -92,14 +92,18 @@ export function findUserNameProblem(name: string): string | null {
   return `user "${name}" could not log in over HTTP, where a colon ends the name; remove it`;
 }
 
-const prefixRemedy = 'for a prefix, put "*" only at the end and omit the pattern type';
+/** A name that ends in "*" is read as a prefix only if the caller gives no pattern type. */
+function prefixRemedyFor(name: string): string {
+  if (name.indexOf("*") === name.length - 1) return "for a prefix, omit the pattern type";
+  return 'a name can match only by its prefix, so put "*" only at the end';
+}
 
 function findResourceProblem(acl: Acl): string | null {
   const { resourceType, resourceName: name, patternType } = acl;
   if (name === "*" && patternType === "Literal") return null;
   if (resourceType === "Topic") return findTopicProblem(acl) ?? findDelayTopicProblem(acl);
   if (name.includes("*"))
-    return `${resourceType} ${JSON.stringify(name)} is not a pattern, because its "*" would match only a "*"; ${prefixRemedy}`;
+    return `${resourceType} ${JSON.stringify(name)} is not a pattern, because its "*" would match only a "*"; ${prefixRemedyFor(name)}`;
   // A prefix may end between two words.
   return findInvisibleText("the name", patternType === "Literal" ? name : name.trimEnd());
 }
@@ -124,7 +128,7 @@ function findTopicProblem({ resourceName: name, patternType }: Acl): string | nu
   const [illegal] = (isPath ? /[^\w./-]/u : /[^\w.-]/u).exec(name) ?? [];
   if (illegal === undefined) return null;
   const remedy =
-    illegal === "*" ? prefixRemedy : 'use only ASCII letters, digits, ".", "_" and "-"';
+    illegal === "*" ? prefixRemedyFor(name) : 'use only ASCII letters, digits, ".", "_" and "-"';
   return `no topic matches ${JSON.stringify(name)}, because a topic name cannot contain ${JSON.stringify(illegal)}; ${remedy}`;
 }
 

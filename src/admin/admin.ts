@@ -16,6 +16,7 @@ export * from "./health.ts";
 export * from "./imports.ts";
 export * from "./job_protocol/dead_jobs.ts";
 export * from "./job_protocol/job_actions.ts";
+export * from "./job_protocol/job_search.ts";
 export * from "./job_protocol/job_sends.ts";
 export { JobLookups } from "./job_protocol/job_lookups.ts";
 export * from "./job_protocol/job_waits.ts";

@@ -16,7 +16,7 @@ import {
 import type { Client } from "../client/client.ts";
 import { jobsPerRequestMax } from "../contracts/log/jobs.ts";
 import { abbreviate } from "../text/abbreviate.ts";
-import { formatAttempt, formatDue, type JobStateName } from "../text/job_summary.ts";
+import { formatAttempt, formatDue, type JobFilter } from "../text/job_summary.ts";
 import { plural } from "../text/plural.ts";
 import { redriveNotes } from "../text/redrive_summary.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
@@ -118,7 +118,7 @@ export async function list(
   format: Format,
   name: string,
   flags: Flags & {
-    readonly state?: JobStateName;
+    readonly state?: JobFilter;
     readonly number: string;
     readonly newest?: boolean;
   },

@@ -8,6 +8,10 @@ export const jobStates = [
 ] as const;
 export type JobStateName = (typeof jobStates)[number];
 
+/** What a listing can select. */
+export const jobFilters = [...jobStates, "any"] as const;
+export type JobFilter = (typeof jobFilters)[number];
+
 export function isFinished(state: JobStateName): boolean {
   return state === "done" || state === "dead" || state === "canceled" || state === "removed";
 }

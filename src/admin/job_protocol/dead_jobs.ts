@@ -18,11 +18,8 @@ import {
   idBytesOf,
   invalidRequest,
   type JobHost,
-  type JobPage,
   type JobQuery,
   type JobSelection,
-  listJobs,
-  lookUpJob,
   partitionsOf,
   type StoredJob,
 } from "./jobs.ts";
@@ -53,7 +50,7 @@ export interface RedriveCounts {
   readonly missing: number;
 }
 
-export interface JobSearch extends JobQuery, JobSelection {
+export interface DeadJobQuery extends Omit<JobQuery, "state">, JobSelection {
   /** Only for dead jobs. Default "oldest", which is by partition and offset. */
   readonly order?: "oldest" | "newest" | undefined;
 }
@@ -71,23 +68,8 @@ type Action = Pick<AlterDeadJobsRequest, "deletes" | "dryRun">;
 const counted = ["count", "sent", "withoutHeaders", "superseded", "missing", "inDoubt"] as const;
 const everyJob: Fields = { id: null, key: null, positions: [], deadLetters: [] };
 
-/** Returns one page of the jobs in any state. With an ID or an offset, the default is any state. */
-export async function findJobs(host: JobHost, queue: QueueId, search: JobSearch): Promise<JobPage> {
-  const { state, order, id, offset, partition } = search;
-  const dead = state === "dead" ? await listDeadJobs(host, queue, search) : null;
-  if (dead !== null) return dead;
-  if (order === "newest")
-    throw invalidRequest(
-      host,
-      "only dead jobs can be listed from the newest, which needs a dead-letter topic and Pyralog 0.11.0",
-    );
-  if ((id ?? offset ?? partition) === undefined) return listJobs(host, queue, search);
-  const job = await lookUpJob(host, queue, search);
-  return { jobs: job !== null && job.state === (state ?? job.state) ? [job] : [], next: null };
-}
-
 /** Returns null if the queue has no dead letters to list, or the node cannot list them. */
-export async function listDeadJobs(host: JobHost, queue: QueueId, search: JobSearch) {
+export async function listDeadJobs(host: JobHost, queue: QueueId, search: DeadJobQuery) {
   const { id, key, offset, partition, order, limit = 100, after } = search;
   if (after !== undefined && !new RegExp(rangesPattern).test(after)) return null;
   const all = (id ?? key ?? offset ?? partition) === undefined;

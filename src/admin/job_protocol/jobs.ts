@@ -354,15 +354,23 @@ export async function lookUpJob(
   return entry === undefined ? null : jobOf(entry, partition);
 }
 
-/** Returns one page of what the leaders know, so use `findJobs` for dead jobs. Only a tracked queue has finished jobs. */
-export async function listJobs(host: JobHost, queue: QueueId, query: JobQuery): Promise<JobPage> {
+/**
+ * Returns one page of what the leaders know, so use `findJobs` for dead jobs. Only a tracked queue has
+ * finished jobs. `stateMask` is a sum of `JobState` bits, for a query without a state.
+ */
+export async function listJobs(
+  host: JobHost,
+  queue: QueueId,
+  query: JobQuery,
+  stateMask = 0,
+): Promise<JobPage> {
   const { state, key = null, limit = 100, after = "0:0" } = query;
   const partitionCount = await host.partitionCount(queue.topic);
   if (state === "delayed") return listDelayedJobs(host, queue.topic, query);
   if (!/^\d{1,9}:\d{1,15}$/.test(after))
     throw invalidRequest(host, "the cursor is not from a page of this listing");
   let [partition = 0, fromOffset = 0] = after.split(":").map(Number);
-  const states = state === undefined ? 0 : JobState[state];
+  const states = state === undefined ? stateMask : JobState[state];
   const jobs: StoredJob[] = [];
   for (let requestCount = 0, bytes = 0; partition < partitionCount; requestCount += 1) {
     if (jobs.length >= limit || bytes >= pageBytesMax || requestCount === requestsPerPageMax)

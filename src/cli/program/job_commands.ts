@@ -2,7 +2,7 @@
 
 import { type Command, Option } from "commander";
 import { ifExistsValues } from "../../contracts/log/jobs.ts";
-import { jobStates } from "../../text/job_summary.ts";
+import { jobFilters } from "../../text/job_summary.ts";
 import { examples, format, globals, repeatable, yes } from "./options.ts";
 
 export function addJob(program: Command): void {
@@ -46,7 +46,7 @@ export function addJob(program: Command): void {
   const list = add("list", "list jobs with their attempt, next time and last error")
     .alias("ls")
     .addOption(
-      new Option("--state <state>", "default: waiting, running and retrying").choices(jobStates),
+      new Option("--state <state>", "default: waiting, running and retrying").choices(jobFilters),
     )
     .option("-k, --key <key>", "list only the jobs with this key")
     .option("--newest", "list dead jobs from the newest")

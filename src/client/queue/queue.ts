@@ -2,7 +2,7 @@
 
 import * as admin from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { type JobStateName, jobStates } from "../../text/job_summary.ts";
+import { type JobFilter, jobFilters } from "../../text/job_summary.ts";
 import { copyHeaders } from "../../wire/job_options.ts";
 import {
   callback,
@@ -77,7 +77,8 @@ type OneJob =
   { readonly id: string } | { readonly offset: number; readonly partition?: number | undefined };
 type JobsOfKey = { readonly key: string | Uint8Array };
 export interface JobListOptions {
-  readonly state?: JobStateName | undefined;
+  /** With "any", the delayed jobs come first, and the dead jobs last. */
+  readonly state?: JobFilter | undefined;
   readonly id?: string | undefined;
   readonly key?: string | Uint8Array | undefined;
   /** Default "oldest". */
@@ -370,7 +371,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
   async *jobs(options: JobListOptions = {}): AsyncGenerator<JobStatus<T, Result>> {
     const order = oneOf("oldest", "newest");
     checkOptions("jobs", options, {
-      state: oneOf(...jobStates),
+      state: oneOf(...jobFilters),
       id: text,
       key: textOrBytes,
       order,

@@ -1,7 +1,7 @@
 // Cached, periodically refreshed API responses for components.
 
 import { QueryCache, QueryClient, useQuery } from "@tanstack/preact-query";
-import { useRef } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { httpTopicPageMax } from "../../limits/limits.ts";
 import { historyMs, sampleIntervalMs } from "../../contracts/operations/recent_activity.ts";
 import {
@@ -19,6 +19,10 @@ export interface Query<T> {
   /** The last successful result, which is kept while refreshes fail. */
   readonly data: T | undefined;
   readonly error: Error | null;
+}
+
+export function isLoading({ data, error }: Query<unknown>): boolean {
+  return data === undefined && error === null;
 }
 
 export const queryClient: QueryClient = new QueryClient({
@@ -56,6 +60,25 @@ export function usePolled<T>(
   if (!query.isPending || query.errorUpdateCount === 0) lastError.current = query.error;
   const isGone = [401, 403, 404].some((status) => hasStatus(query.error, status));
   return { data: isGone ? undefined : query.data, error: lastError.current };
+}
+
+/** A search waits this many times its own duration before it repeats. */
+const searchRestFactor = 10;
+
+/** For a request that can read a whole backlog. The slower it is, the less often it refreshes. */
+export function useSearch<T>(
+  queryKey: readonly unknown[],
+  load: (signal: AbortSignal) => Promise<T>,
+): Query<T> & { refresh(): void } {
+  const [intervalMs, setIntervalMs] = useState(3000);
+  const timed = async (signal: AbortSignal) => {
+    const startedAt = performance.now();
+    const result = await load(signal);
+    setIntervalMs(Math.max(3000, searchRestFactor * (performance.now() - startedAt)));
+    return result;
+  };
+  const refresh = () => void queryClient.invalidateQueries({ queryKey });
+  return { ...usePolled(queryKey, timed, intervalMs), refresh };
 }
 
 export function useApi<R extends string>(

@@ -64,12 +64,22 @@ export async function send(url: string, init: RequestInit): Promise<Response> {
   }
   const timeout = AbortSignal.timeout(init.method === "GET" ? timeoutMs.read : timeoutMs.write);
   const signal = init.signal ? AbortSignal.any([init.signal, timeout]) : timeout;
-  const response = await fetch(url, { ...init, headers, signal, cache: "no-store" }).catch(() => {
-    const detail = `${location.host} did not respond. Check the node, or open the console on another one.`;
-    throw new ApiError(0, "Cannot reach the node", detail);
-  });
+  const fail = (): never => {
+    const advice = "Check the node, or open the console on another one.";
+    if (!timeout.aborted)
+      throw new ApiError(0, "Cannot reach the node", `${location.host} did not respond. ${advice}`);
+    const outcome = init.method === "GET" ? "" : " A change may still take effect.";
+    const detail = `${location.host} did not respond in time.${outcome} ${advice}`;
+    throw new ApiError(0, "The request timed out", detail);
+  };
+  const response = await fetch(url, { ...init, headers, signal, cache: "no-store" }).catch(fail);
   connection.isDev = response.headers.has(devHeader);
-  if (response.ok) return response;
+  // The timeout also covers the body, and its reader would get the browser's own error.
+  if (response.ok)
+    return response
+      .clone()
+      .arrayBuffer()
+      .then(() => response, fail);
   // The schema registry reports `message`, and a proxy may not return JSON at all.
   const body = (await response.json().catch(() => ({}))) as Record<string, string>; // proof: RFC 9457
   const detail = body["detail"] ?? body["message"] ?? `HTTP status ${response.status}.`;

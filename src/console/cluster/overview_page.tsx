@@ -2,6 +2,7 @@
 
 import { useApi, useTopics } from "../api/queries.ts";
 import { hasStatus } from "../api/request.ts";
+import { AttentionCard } from "../queues/attention_card.tsx";
 import { count, plural, sum, unknown } from "../ui/format.ts";
 import { Card, Empty, Loaded, Page, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
@@ -80,6 +81,7 @@ export function OverviewPage() {
           <>
             {health.error === null && <HealthReport {...data} />}
             <Summary {...data} />
+            <AttentionCard />
             <TrafficCharts />
             <NodeTable />
           </>

@@ -1,4 +1,5 @@
-// Deletes a group, or its offsets for one topic. For a queue, the node first says what that does to its jobs.
+// Deletes a group, or its offsets for one topic. For a share group, the node first says what that does to
+// its jobs. A queue's own Delete button is in queues/removal.tsx.
 
 import { useLocation } from "preact-iso/router";
 import { useState } from "preact/hooks";

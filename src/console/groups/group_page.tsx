@@ -3,17 +3,20 @@
 import { RotateCcw } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { formatTrend } from "../../text/lag_summary.ts";
-import { queueStatuses } from "../../text/queue_summary.ts";
-import { useApi, usePolled } from "../api/queries.ts";
+import { formatWorkers } from "../../text/queue_summary.ts";
+import { isLoading, useApi, usePolled } from "../api/queries.ts";
 import { type Output, requestAll } from "../api/request.ts";
 import { sentence } from "../api/wording.ts";
+import { Pause } from "../queues/pause.tsx";
 import { QueueCards } from "../queues/queue_cards.tsx";
+import { formatAge } from "../queues/queue_table.tsx";
+import { DeleteQueue } from "../queues/removal.tsx";
 import { QueueStatus } from "../queues/status.tsx";
 import { Chart } from "../ui/chart.tsx";
 import { count, partitionList, unknown } from "../ui/format.ts";
-import { Action } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, Notice, Page, State, Stats } from "../ui/layout.tsx";
-import { href } from "../ui/location.ts";
+import { Action, Select } from "../ui/forms.tsx";
+import { Card, Empty, Failure, Loaded, Notice, Page, State, Stats } from "../ui/layout.tsx";
+import { href, useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { DeleteGroup, DeleteOffsets } from "./deletions.tsx";
 import { behind, findingTitles } from "./lag.ts";
@@ -47,9 +50,10 @@ function Findings({ group, report }: { readonly group: string; readonly report: 
       <Notice tone={tone} title={findingTitles[code]}>
         <ul>
           <li>
-            {sentence(reason)} <small>Next: {remedy}</small>
+            {sentence(reason)} {code !== "queue-paused" && <small>Next: {remedy}</small>}
           </li>
         </ul>
+        {code === "queue-paused" && <Pause group={group} isPaused />}
         {code === "open-transaction" && <a href={href("transactions")}>Show transactions</a>}
         {code === "unsubscribed-topic" && (
           <DeleteOffsets
@@ -108,22 +112,30 @@ export function GroupPage({ group }: { readonly group: string }) {
     isQueue,
   );
   const summaries = queues.data?.filter((each) => each.group === group) ?? [];
-  const [worst] = summaries.toSorted(
-    (a, b) => queueStatuses.indexOf(a.status) - queueStatuses.indexOf(b.status),
-  );
+  const [view, update] = useParams({ topic: "", pages: "", deadPages: "" });
+  const queue = summaries.find(({ topic }) => topic === view.topic) ?? summaries[0];
   const parent = isQueue
     ? (["Queues", href("queues")] as const)
     : (["Groups", href("groups")] as const);
   const actions = description.data && (
     <>
-      <DeleteGroup group={group} isQueue={isQueue} />
-      {lag.data && (
-        <Action label="Reset offsets" icon={<RotateCcw />} class="primary" kind="wide">
+      {queue && <DeleteQueue queue={queue} />}
+      {(!isQueue || (queues.data !== undefined && queue === undefined)) && (
+        <DeleteGroup group={group} isQueue={isQueue} />
+      )}
+      {lag.data && !(isQueue && isLoading(queues)) && (
+        <Action
+          label="Reset offsets"
+          icon={<RotateCcw />}
+          class={isQueue ? "" : "primary"}
+          kind="wide"
+        >
           <ResetForm
             group={group}
             current={lag.data.items}
             memberCount={description.data.members.length}
             inFlight={inFlight}
+            queue={queue}
           />
         </Action>
       )}
@@ -136,27 +148,30 @@ export function GroupPage({ group }: { readonly group: string }) {
           <>
             <Stats
               values={{
-                State: worst ? <QueueStatus queue={worst} /> : <State value={state} />,
+                State: queue ? <QueueStatus queue={queue} /> : <State value={state} />,
                 "Total lag": count(lag.data?.lag),
-                Behind: behind(lag.data?.seconds),
-                Members: members.length,
+                ...(queue
+                  ? { "Oldest job": formatAge(queue.oldestJobAgeMs), Workers: formatWorkers(queue) }
+                  : { Behind: behind(lag.data?.seconds), Members: members.length }),
                 ...(!isQueue && { Protocol: type, Assignor: assignor || unknown }),
               }}
             />
-            {worst?.status === "unavailable" && (
+            {queue?.status === "unavailable" && (
               <Notice tone="bad" title="Unavailable partition">
-                {sentence(worst.problem ?? "")}
+                {sentence(queue.problem ?? "")}
               </Notice>
             )}
             {lag.data && <Findings group={group} report={lag.data} />}
-            {lag.data?.queue && (
-              <QueueCards
-                group={group}
-                topics={topics}
-                queue={lag.data.queue}
-                summaries={summaries}
+            {isQueue && <Failure error={queues.error} />}
+            {summaries.length > 1 && (
+              <Select
+                label="Topic"
+                value={queue?.topic ?? ""}
+                options={summaries.map(({ topic }) => topic)}
+                onChange={(topic) => update({ topic, pages: "", deadPages: "" })}
               />
             )}
+            {queue && <QueueCards key={queue.topic} queue={queue} />}
             {lag.data && !lag.data.queue && <LagChart {...lag.data} />}
             <Members members={members} isQueue={type === "share"} />
             <Card

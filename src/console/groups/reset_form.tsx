@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { formatJobEffect } from "../../text/job_effect.ts";
 import { usePolled, useTopics } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
+import type { Queue } from "../queues/status.tsx";
 import { count, plural, zoneOf } from "../ui/format.ts";
 import { Checkbox, Field, Form, Select } from "../ui/forms.tsx";
 import { Card, Empty, Failure, Loaded, Notice } from "../ui/layout.tsx";
@@ -45,9 +46,17 @@ export function ResetForm(props: {
   current: readonly Committed[];
   memberCount: number;
   inFlight: number;
+  /** Undefined for a consumer group. */
+  queue: Queue | undefined;
 }) {
-  const { group, current, memberCount, inFlight } = props;
-  const [choice, setChoice] = useState({ topic: "", partition: "", to: "earliest", value: "" });
+  const { group, current, memberCount, inFlight, queue } = props;
+  // In a queue, every target repeats or skips jobs, so none is a safe default.
+  const [choice, setChoice] = useState({
+    topic: "",
+    partition: "",
+    to: queue ? "" : "earliest",
+    value: "",
+  });
   const [runCanceled, setRunCanceled] = useState(false);
   const { to, value } = choice;
   const topics = [...new Set(current.map(({ topic }) => topic))];
@@ -97,6 +106,13 @@ export function ResetForm(props: {
       isDisabled={!isReady || (needsConsent && !runCanceled)}
       onSubmit={reset}
     >
+      {queue && (
+        <p>
+          A reset repeats or skips jobs, and leaves delayed jobs and schedules alone
+          {(queue.delayed ?? 0) > 0 && <b> (the queue has {count(queue.delayed)})</b>}. To remove
+          the waiting jobs, use <b>Clear</b>, which also works while workers run.
+        </p>
+      )}
       <div class="columns">
         <Select
           label="Topic"
@@ -111,7 +127,7 @@ export function ResetForm(props: {
         />
         <Select
           label="Reset to"
-          options={Object.entries(targets)}
+          options={[...(queue ? [["", "Choose"] as const] : []), ...Object.entries(targets)]}
           onChange={(next) => setChoice({ ...choice, to: next, value: "" })}
         />
         {to === "time" && (

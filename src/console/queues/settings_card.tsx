@@ -12,10 +12,11 @@ import type { Queue } from "./status.tsx";
 export function SettingsCard({ queue }: { readonly queue: Queue }) {
   const { topic } = queue;
   const tracking = queue.trackJobs ? ` Jobs are tracked. Limits: ${formatLimits(queue)}.` : "";
+  const crash = queue.repeatAfterCrash ? "" : " A job whose worker crashes is not repeated.";
   return (
     <Card
       title="Settings"
-      note={`Unfinished jobs are ${formatKeeping(queue)}. Backoff: ${formatBackoff(queue)}.${tracking}`}
+      note={`Unfinished jobs are ${formatKeeping(queue)}. Backoff: ${formatBackoff(queue)}.${crash}${tracking}`}
       actions={
         <Action label="Change" title={`Change queue ${topic}`}>
           <QueueForm queue={queue} />

@@ -1,10 +1,14 @@
-// A queue's status as a badge.
+// A queue's name, and its status as a badge.
 
 import { queueStatusLabels } from "../../text/queue_summary.ts";
 import type { ItemOf } from "../api/request.ts";
 import { Badge, type Tone } from "../ui/layout.tsx";
 
 export type Queue = ItemOf<"GET /v1/queues">;
+
+export function nameOf({ topic, group }: Queue): string {
+  return topic === group ? topic : `${topic} (${group})`;
+}
 
 export const statusTones: Readonly<Record<Queue["status"], Tone>> = {
   unavailable: "bad",

@@ -2,17 +2,19 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { useApi, usePolled } from "../api/queries.ts";
+import { changeEach } from "../api/changes.ts";
+import { useApi, useSearch } from "../api/queries.ts";
 import { type ItemOf, rawRequest, request } from "../api/request.ts";
 import { Preview } from "../records/record_drawer.tsx";
 import { parseRecordPage, type WithContents } from "../records/record_pages.ts";
 import { Code } from "../ui/code.tsx";
 import type { Column } from "../ui/columns.tsx";
 import { localTime, plural, timeWidth } from "../ui/format.ts";
-import { Action, Confirm, fieldsOf } from "../ui/forms.tsx";
+import { Action, Confirm, fieldsOf, Form } from "../ui/forms.tsx";
 import { indentJson } from "../ui/json_text.ts";
 import { Badge, Card, Empty, Loaded } from "../ui/layout.tsx";
-import { Pager } from "../ui/pager.tsx";
+import { useParams } from "../ui/location.ts";
+import { cursorsOf, Pager } from "../ui/pager.tsx";
 import { Table } from "../ui/table.tsx";
 import { exactDuration } from "../../text/units.ts";
 
@@ -25,13 +27,38 @@ function describeRule({ everyMs, cron, timeZone }: Rule): string {
   return everyMs === null ? `${cron} (${timeZone})` : `every ${exactDuration(everyMs)}`;
 }
 
+async function cancelRecord(topic: string, id: string): Promise<number> {
+  const params = { topic, id };
+  return Number((await request("DELETE /v1/topics/:topic/delayed/:id", { params })).canceled);
+}
+
+function RemoveListedForm(props: { topic: string; records: readonly Waiting[] }) {
+  // The list behind the dialog keeps refreshing.
+  const [records] = useState(props.records);
+  const submit = async () => {
+    const removedCount = await changeEach(records, ({ id }) => cancelRecord(props.topic, id));
+    const rest = removedCount < records.length ? "; the others were delivered or canceled" : "";
+    return `Removed ${plural(removedCount, "delayed record")}${rest}`;
+  };
+  return (
+    <Form verb={`Remove ${plural(records.length, "record")}`} isDestructive onSubmit={submit}>
+      <p>A removed record is never delivered, and a removed schedule stops.</p>
+      <ul class="selection" aria-label="Selected records">
+        {records.map(({ id, schedule }) => (
+          <li key={id}>
+            <code>{id}</code> {schedule && <Badge>schedule</Badge>}
+          </li>
+        ))}
+      </ul>
+    </Form>
+  );
+}
+
 function Cancel(props: { topic: string; id: string; isSchedule: boolean }) {
   const { topic, id, isSchedule } = props;
   const cancel = async () => {
-    const { canceled } = await request("DELETE /v1/topics/:topic/delayed/:id", {
-      params: { topic, id },
-    });
-    if (!canceled) throw new Error(`${id} has already been delivered or canceled.`);
+    if ((await cancelRecord(topic, id)) === 0)
+      throw new Error(`${id} has already been delivered or canceled.`);
     return `${isSchedule ? "Stopped" : "Removed"} ${id}`;
   };
   return isSchedule ? (
@@ -112,47 +139,37 @@ function SchedulesCard({ topic }: { topic: string }) {
 }
 
 function WaitingCard({ topic }: { topic: string }) {
-  const [{ key, cursors }, setView] = useState<{ key: string; cursors: readonly string[] }>({
-    key: "",
-    cursors: [],
-  });
+  const [{ key, pages }, update] = useParams({ key: "", pages: "" });
+  const cursors = cursorsOf(pages);
   const cursor = cursors.at(-1);
   const input = {
     params: { topic },
     query: { ...(key !== "" && { key }), ...(cursor !== undefined && { cursor }) },
   };
-  // Only the first page without a key is in the leader's memory. Any other can read the whole backlog.
-  const page = usePolled(
-    [route, input],
-    async (signal) =>
-      parseRecordPage<ItemOf<typeof route>>(await rawRequest(route, input, { signal })),
-    key === "" && cursor === undefined ? 3000 : 0,
+  const page = useSearch([route, input], async (signal) =>
+    parseRecordPage<ItemOf<typeof route>>(await rawRequest(route, input, { signal })),
   );
-  const removeAll = async () => {
-    const { canceledCount } = await request("POST /v1/topics/:topic/delayed-records/cancel", {
-      params: { topic },
-      body: { key },
-    });
-    return `Removed ${plural(canceledCount, "delayed record")}`;
-  };
+  const records = page.data?.items ?? [];
   const actions = (
-    <>
-      <form
-        class="row"
-        onSubmit={(event) => {
-          event.preventDefault();
-          setView({ key: fieldsOf(event.currentTarget)("key"), cursors: [] });
-        }}
-      >
-        <input name="key" class="mono" aria-label="Exact key" placeholder="Exact key" />
-        <button type="submit">Find</button>
-      </form>
-      {key !== "" && (page.data?.items.length ?? 0) > 0 && (
-        <Confirm verb="Remove all" subject={`records with the key ${key}`} onSubmit={removeAll}>
-          This cancels every waiting record and schedule with this key.
-        </Confirm>
-      )}
-    </>
+    <form
+      class="row"
+      onSubmit={(event) => {
+        event.preventDefault();
+        const wanted = fieldsOf(event.currentTarget)("key");
+        if (wanted === key && cursor === undefined) page.refresh();
+        else update({ key: wanted, pages: "" }, true);
+      }}
+    >
+      <input
+        key={key}
+        name="key"
+        class="mono"
+        aria-label="Exact key"
+        placeholder="Exact key"
+        defaultValue={key}
+      />
+      <button type="submit">Find</button>
+    </form>
   );
   const empty = (
     <Empty title={key === "" ? "No waiting records" : "No waiting record has this key"}>
@@ -200,7 +217,16 @@ function WaitingCard({ topic }: { topic: string }) {
           />
         )}
       </Loaded>
-      <Pager cursors={cursors} page={page} onChange={(next) => setView({ key, cursors: next })} />
+      <Pager cursors={cursors} page={page} onChange={(next) => update({ pages: next.join(" ") })}>
+        {key !== "" && records.length > 0 && (
+          <Action
+            label={`Remove ${plural(records.length, "listed record")}`}
+            title="Remove the listed records?"
+          >
+            <RemoveListedForm topic={topic} records={records} />
+          </Action>
+        )}
+      </Pager>
     </Card>
   );
 }

@@ -2,43 +2,61 @@
 
 import { useLocation } from "preact-iso/router";
 import { lossOfDeleting } from "../../contracts/log/internal_topics.ts";
-import { describeWaiting } from "../../text/waiting.ts";
-import { useApi } from "../api/queries.ts";
+import { isLoading, usePolled } from "../api/queries.ts";
 import { request } from "../api/request.ts";
-import { Confirm } from "../ui/forms.tsx";
+import { Action, ConfirmForm } from "../ui/forms.tsx";
 import { href } from "../ui/location.ts";
+import { LossPreview } from "../ui/loss_preview.tsx";
 
-/** Loads the count when the dialog opens. */
-function WaitingLoss({ topic }: { readonly topic: string }) {
-  const { data, error } = useApi("GET /v1/topics/:topic/delayed", { params: { topic } });
-  if (error === null && (data?.count ?? 0) === 0) return null;
-  return <b> It also deletes {describeWaiting(data?.count ?? null)}.</b>;
+interface Props {
+  readonly topic: string;
+  readonly isInternal: boolean;
 }
 
-export function DeleteTopic({ topic, isInternal }: { topic: string; isInternal: boolean }) {
+function DeleteForm({ topic, isInternal, verb }: Props & { readonly verb: string }) {
   const router = useLocation();
-  const loss = lossOfDeleting(topic);
-  if (isInternal && loss === null) return null;
-  const remove = async () => {
-    await request("DELETE /v1/topics/:topic", { params: { topic }, query: { force: isInternal } });
+  const remove = (dryRun: boolean, signal?: AbortSignal) => {
+    const input = { params: { topic }, query: { force: isInternal, dryRun } };
+    return request("DELETE /v1/topics/:topic", input, signal);
+  };
+  const preview = usePolled(
+    ["delete topic", topic],
+    async (signal) => (await remove(true, signal)) ?? null,
+  );
+  const submit = async () => {
+    await remove(false);
     router.route(href("topics"));
     return `Deleted topic ${topic}`;
   };
-  if (isInternal)
-    return (
-      <Confirm
-        verb="Force delete"
-        subject={`internal topic ${topic}`}
-        name={topic}
-        onSubmit={remove}
-      >
-        Pyralog depends on this topic. Deleting it {loss}. This cannot be undone.
-      </Confirm>
-    );
   return (
-    <Confirm verb="Delete" subject={`topic ${topic}`} name={topic} onSubmit={remove}>
-      This permanently deletes the topic and all its records, including those in remote storage.
-      <WaitingLoss topic={topic} />
-    </Confirm>
+    <ConfirmForm verb={verb} name={topic} isDisabled={isLoading(preview)} onSubmit={submit}>
+      <p>
+        {isInternal
+          ? `Pyralog depends on this topic. Deleting it ${lossOfDeleting(topic)}. This cannot be undone.`
+          : "This permanently deletes the topic and all its records, including those in remote storage."}
+      </p>
+      <LossPreview query={preview} />
+      {preview.data?.queues.map(({ group }) => (
+        <p key={group}>
+          To remove the queue too, <a href={href("queues", group)}>open queue {group}</a> and delete
+          it with its topic.
+        </p>
+      ))}
+    </ConfirmForm>
+  );
+}
+
+export function DeleteTopic(props: Props) {
+  const { topic, isInternal } = props;
+  if (isInternal && lossOfDeleting(topic) === null) return null;
+  const verb = isInternal ? "Force delete" : "Delete";
+  return (
+    <Action
+      label={verb}
+      title={`${verb} ${isInternal ? "internal " : ""}topic ${topic}?`}
+      class="danger"
+    >
+      <DeleteForm {...props} verb={verb} />
+    </Action>
   );
 }

@@ -1,12 +1,12 @@
 // A topic's partitions with their leaders, replicas and offsets.
 
-import { keyRulesOf } from "../../contracts/operations/key_rules.ts";
-import { describeKeyLoss } from "../../text/keyed_topics.ts";
-import { type Query, useList } from "../api/queries.ts";
+import { useState } from "preact/hooks";
+import { isLoading, type Query, usePolled } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
 import { Action, Field, type Fields, Form } from "../ui/forms.tsx";
-import { Badge, Card, Loaded, Notice } from "../ui/layout.tsx";
+import { Badge, Card, Failure, Loaded } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
+import { LossPreview } from "../ui/loss_preview.tsx";
 import { Table } from "../ui/table.tsx";
 
 export type Partition = ItemOf<"GET /v1/topics/:topic/partitions">;
@@ -18,52 +18,70 @@ export interface PartitionsProps {
 }
 
 function TrimForm({ topic, row }: { readonly topic: string; readonly row: Partition }) {
-  const trim = async (field: Fields) => {
-    const query = { partition: row.partition, before: Number(field("before")) };
-    const { startOffset } = await request("DELETE /v1/topics/:topic/records", {
-      params: { topic },
-      query,
-    });
-    return `${topic}/${row.partition} now starts at offset ${startOffset}`;
+  const { partition } = row;
+  const [before, setBefore] = useState("");
+  const trim = (dryRun: boolean, signal?: AbortSignal) => {
+    const query = { partition, before: Number(before), dryRun };
+    return request("DELETE /v1/topics/:topic/records", { params: { topic }, query }, signal);
   };
-  const configs = useList("GET /v1/topics/:topic/config", { params: { topic } });
-  const { isKeyed, isManaged } = keyRulesOf(configs.data ?? []);
-  const notice = isKeyed && !isManaged && (
-    <Notice tone="warn" title="This shortens the histories of keys">
-      {describeKeyLoss(topic)}
-    </Notice>
+  const preview = usePolled(["trim", topic, partition, before], async (signal) =>
+    before === "" ? null : ((await trim(true, signal)).loss ?? null),
   );
+  const submit = async () =>
+    `${topic}/${partition} now starts at offset ${(await trim(false)).startOffset}`;
   return (
-    <Form verb="Delete records" isDestructive notice={notice} onSubmit={trim}>
+    <Form verb="Delete records" isDestructive isDisabled={isLoading(preview)} onSubmit={submit}>
       <Field label="Delete all records before offset" hint="This cannot be undone.">
         <input
-          name="before"
           type="number"
           required
           min={row.startOffset ?? 0}
           max={row.endOffset ?? undefined}
+          onInput={(event) => setBefore(event.currentTarget.value)}
         />
       </Field>
+      <LossPreview query={preview} />
     </Form>
   );
 }
 
-export function PartitionsTab({ topic, partitionCount, partitions }: PartitionsProps) {
-  const add = async (field: Fields) => {
-    const body = { count: Number(field("count")) };
-    await request("POST /v1/topics/:topic/partitions", { params: { topic }, body });
-    return `${topic} now has ${body.count} partitions`;
+function AddForm({ topic, partitionCount }: Omit<PartitionsProps, "partitions">) {
+  const add = (count: number, dryRun: boolean, signal?: AbortSignal) => {
+    const input = { params: { topic }, query: { dryRun }, body: { count } };
+    return request("POST /v1/topics/:topic/partitions", input, signal);
   };
-  const actions = (
-    <Action label="Add partitions">
-      <Form verb="Add" onSubmit={add}>
+  // A keyed topic, an internal topic and that of a tracked queue cannot grow.
+  const [next] = useState(partitionCount + 1);
+  const { error } = usePolled(
+    ["add partitions", topic, next],
+    (signal) => add(next, true, signal),
+    0,
+  );
+  const submit = async (field: Fields) => {
+    const count = Number(field("count"));
+    await add(count, false);
+    return `${topic} now has ${count} partitions`;
+  };
+  return (
+    <Form verb="Add" isDisabled={error !== null} onSubmit={submit}>
+      {error === null ? (
         <Field
           label="New total"
           hint="Keys will map to different partitions, and partitions cannot be removed."
         >
           <input name="count" type="number" required min={partitionCount + 1} />
         </Field>
-      </Form>
+      ) : (
+        <Failure error={error} />
+      )}
+    </Form>
+  );
+}
+
+export function PartitionsTab({ topic, partitionCount, partitions }: PartitionsProps) {
+  const actions = (
+    <Action label="Add partitions">
+      <AddForm topic={topic} partitionCount={partitionCount} />
     </Action>
   );
   const replicas = (row: Partition) =>

@@ -6,11 +6,12 @@ import { useApi, useList } from "../api/queries.ts";
 import { hasStatus } from "../api/request.ts";
 import { TopicTrafficCharts } from "../cluster/traffic_charts.tsx";
 import { PlacementTab } from "../placement/placement_tab.tsx";
+import { QueueStatus } from "../queues/status.tsx";
 import { ProduceForm } from "../records/produce_form.tsx";
 import { RecordsTab } from "../records/records_tab.tsx";
 import { count, plural } from "../ui/format.ts";
 import { Action } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, Notice, Page, Stats, Tabs } from "../ui/layout.tsx";
+import { Card, Empty, Loaded, Notice, Page, State, Stats, Tabs } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { ConfigTab } from "./config_tab.tsx";
@@ -36,6 +37,11 @@ const tabs = [
 
 function ConsumersTab({ topic }: { readonly topic: string }) {
   const groups = useList("GET /v1/topics/:topic/groups", { params: { topic } }, 5000);
+  const queues = useList("GET /v1/queues", { query: { name: topic } }, 5000);
+  const stateOf = ({ group, state }: { group: string; state: string }) => {
+    const queue = queues.data?.find((each) => each.topic === topic && each.group === group);
+    return queue ? <QueueStatus queue={queue} /> : <State value={state} />;
+  };
   return (
     <Card>
       <Loaded query={groups}>
@@ -49,9 +55,9 @@ function ConsumersTab({ topic }: { readonly topic: string }) {
             }
             columns={(column) => [
               column.link("Group", "groups", (row) => row.group),
-              column.optional(column.state((row) => row.state)),
+              { ...column.state((row) => row.state), narrowWidth: 148, cell: stateOf },
               column.optional(column.number("Partitions", (row) => row.partitions)),
-              column.number("Lag", (row) => row.lag),
+              { ...column.number("Lag", (row) => row.lag), narrowWidth: 84 },
             ]}
           />
         )}

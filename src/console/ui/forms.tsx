@@ -63,13 +63,15 @@ export function Select(props: {
 export function Checkbox(props: {
   label: string;
   isChecked: boolean;
+  isDisabled?: boolean;
   onChange: (isChecked: boolean) => void;
 }) {
   return (
-    <label class="row">
+    <label class="row checkbox">
       <input
         type="checkbox"
         checked={props.isChecked}
+        disabled={props.isDisabled}
         onChange={(event) => props.onChange(event.currentTarget.checked)}
       />
       {props.label}
@@ -220,22 +222,25 @@ export function Action(props: {
   );
 }
 
-/** A destructive action. With `name`, the user must type that name first. */
+/** A destructive action whose dialog has one paragraph. */
 export function Confirm(
   props: Pick<FormProps, "verb" | "onSubmit" | "children"> & { subject: string; name?: string },
 ) {
   return (
     <Action label={props.verb} title={`${props.verb} ${props.subject}?`} class="danger">
-      <ConfirmForm {...props} />
+      <ConfirmForm {...props}>
+        <p>{props.children}</p>
+      </ConfirmForm>
     </Action>
   );
 }
 
-function ConfirmForm({ name = "", children, ...form }: FormProps & { name?: string }) {
+/** The form of a destructive action. With `name`, the user must type that name first. */
+export function ConfirmForm({ name = "", children, ...form }: FormProps & { name?: string }) {
   const [typed, setTyped] = useState("");
   return (
-    <Form {...form} isDestructive isDisabled={typed !== name}>
-      <p>{children}</p>
+    <Form {...form} isDestructive isDisabled={form.isDisabled === true || typed !== name}>
+      {children}
       {name && (
         <Field label={`Type "${name}" to confirm`}>
           <input onInput={(event) => setTyped(event.currentTarget.value)} />

@@ -11,7 +11,7 @@ import { Server } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";
 import { get, jsonType, send } from "../http/http.ts";
 import { ConsolePage, launch } from "./browser.ts";
-import { startDemo } from "./demo.ts";
+import { startDev } from "./dev.ts";
 import { startSecured } from "./secured.ts";
 
 let browser: Browser;
@@ -188,7 +188,7 @@ test("console: a group explains its lag, and its offsets for a topic are deleted
 test("console: a share group counts its records, and sends its dead letters back", async () => {
   const { runningReceipt } = await node.createQueue("workers", "jobs");
   await ui.go("/groups/workers");
-  await ui.see(/Waiting\s*2\s*Delayed\s*0\s*Running\s*1\s*Retrying\s*1\s*Dead letters\s*1/);
+  await ui.see(/Waiting\s*2\s*Delayed\s*0\s*Running\s*1\s*Retrying\s*1\s*Dead\s*1/);
   await ui.see("Has dead jobs");
   await ui.click("Reset offsets");
   await ui.see("Workers hold 1 job");
@@ -200,16 +200,16 @@ test("console: a share group counts its records, and sends its dead letters back
   await ui.click("Retry now");
   await ui.submit();
   await ui.see(/Retrying \d jobs? now/);
-  await ui.page.getByRole("link", { name: "unknown codec" }).click();
+  const dead = ui.page.getByRole("table", { name: "Dead jobs" });
+  await ui.see("unknown codec", dead);
+  await ui.click("Open", dead);
+  await ui.page.getByRole("link", { name: "dlq.jobs 0:0" }).click();
   await ui.see("dlq.jobs/0 at offset 0");
   await ui.go("/groups/workers");
-  await ui.click("Send dead letters back");
-  await ui.submit({ Key: "another" });
-  await ui.see("Sent 0 records back");
-  await ui.click("Send back");
+  await ui.click("Retry", dead);
   await ui.submit();
-  await ui.see("Sent 1 record back");
-  await ui.see(/Waiting\s*3.*Dead letters\s*0/);
+  await ui.see("Retrying 1 dead job");
+  await ui.see(/Waiting\s*3.*Dead\s*0/);
   const { items } = await node.call("GET", "/v1/groups");
   expect(items).not.toContainEqual(expect.objectContaining({ group: "workers.redrive" }));
   await ui.page.route(/workers\/lag/, (route) =>
@@ -240,15 +240,15 @@ test("console: a declared queue counts its jobs at once, and its dead letters th
     await node.call("POST", "/v1/groups/mails/reject", { receipts: [records[0].receipt] });
   };
   await reject();
-  await ui.see(/Dead letters\s*1/);
+  await ui.see(/Dead\s*1/);
   await node.call("POST", "/v1/groups/mails/reset", { to: "last:1" });
   await ui.page.reload();
-  await ui.see(/Dead letters\s*1/);
-  await ui.see("Send dead letters back");
+  await ui.see(/Dead\s*1/);
+  await ui.see("Retry all");
   await node.call("PUT", "/v1/queues/mails", { dropFailed: true });
   await reject();
   await ui.see(/Dropped\s*1/);
-  expect(await ui.page.getByText("Send dead letters back").count()).toBe(0);
+  expect(await ui.page.getByText("Retry all").count()).toBe(0);
   for (const path of ["groups/mails", "topics/mails", "topics/dlq.mails"])
     await node.call("DELETE", `/v1/${path}`);
 });
@@ -263,7 +263,7 @@ test("console: an operator finds a stuck customer and one job by its ID, and act
   await ui.fill({ "Key or ID": "alice" });
   await ui.click("Find");
   await ui.see(/alice\s*shipped-17\s*waiting/);
-  await ui.click("Retry all");
+  await ui.click("Retry 1 listed job");
   await ui.submit();
   const isDue = (job: { nextAttemptAt: string }) =>
     Date.parse(job.nextAttemptAt) < Date.now() + 5000;
@@ -309,7 +309,7 @@ test("console: the Queues page shows dying jobs, and changing a queue adds no se
   await ui.go("/groups");
   await ui.see("Has dead jobs");
   await ui.go("/queues");
-  await ui.see(/hooks \(senders\)\s*Has dead jobs\s*0\s*0\s*0\s*0\s*2\s*Held/);
+  await ui.see(/hooks \(senders\)\s*.*Has dead jobs.*0\s*0\s*0\s*0\s*2/);
   expect(await ui.audit()).toEqual([]);
 
   await ui.click("Declare queue");
@@ -327,13 +327,14 @@ test("console: the Queues page shows dying jobs, and changing a queue adds no se
   ]);
 
   await ui.click("Reset offsets");
+  await ui.fill({ "Reset to": "earliest" });
   await ui.see("The reset repeats 2 finished jobs and skips no unfinished job.");
   await ui.page.keyboard.press("Escape");
   await ui.click("Delete");
-  await ui.see("If it is used again, it repeats 2 finished jobs");
-  await ui.submit({});
+  await ui.see(/2 dead/);
+  await ui.submit({ 'Type "senders" to confirm': "senders" });
   await ui.see("No queues found");
-  for (const topic of ["hooks", "dlq.senders"]) await node.call("DELETE", `/v1/topics/${topic}`);
+  await node.call("DELETE", "/v1/topics/hooks");
 });
 
 test("console: a broker config takes a unit, and asks before it deletes records", async () => {
@@ -504,6 +505,7 @@ test("console: a keyed topic can be created, and a trim says what happens to its
   });
   await ui.go("/topics/accounts/partitions");
   await ui.click("Trim");
+  await ui.fill({ "Delete all records before offset": "1" });
   await ui.see(/accounts is keyed/);
   await ui.page.keyboard.press("Escape");
 });
@@ -550,7 +552,7 @@ test("console: delete a group, a subject, a quota, an ACL and a user", async () 
 
 test("[long] console: the demo recovers from a killed, a partitioned and a paused node", async () => {
   await ui.page.close();
-  await using demo = await startDemo();
+  await using demo = await startDev("--demo");
   const foreign = await send(`${demo.base}/dev/kill/1`, "POST", undefined, {
     origin: "http://example.com",
   });

@@ -292,7 +292,7 @@ test("console: waiting records are listed, opened and removed, and a schedule is
   expect((await get(`${base}/v1/topics/reminders/delayed/first%2F1`)).status).toBe(404);
   await ui.fill({ "Exact key": "b" });
   await ui.click("Find");
-  await ui.click("Remove all");
+  await ui.click("Remove 3 listed records");
   await ui.submit();
   await ui.see("No waiting record has this key");
   expect(await countOf()).toBe(98);

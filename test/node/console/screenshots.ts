@@ -1,14 +1,15 @@
 // Visits every page in both themes at four sizes, also while nodes are down. Fails on a serious
 // axe-core finding or clipped content, and saves screenshots in .cache/console. Arguments select the
-// parts `secured`, `healthy` and `failing`. `--docs` also updates docs/console.
+// parts `secured`, `queues`, `healthy` and `failing`. `--docs` also updates docs/console.
 
 import { copyFileSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { admin } from "../../harness/servers/secured.ts";
 import { cacheDir, root } from "../../harness/tools/tools.ts";
 import { ConsolePage, launch } from "./browser.ts";
-import { startDemo } from "./demo.ts";
+import { startDev } from "./dev.ts";
 import { startProvider } from "./oidc_provider.ts";
+import { TestQueue } from "./queue_screens.ts";
 import { startSecured } from "./secured.ts";
 
 const folder = join(cacheDir, "console");
@@ -21,6 +22,7 @@ const published = {
   records: "light",
   placement: "dark",
   schema: "dark",
+  queue: "light",
 };
 const parts = process.argv.slice(2).filter((each) => !each.startsWith("--"));
 const isWanted = (part: string) => parts.length === 0 || parts.includes(part);
@@ -84,8 +86,6 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
     await node.leaveTransactionOpen("checkout-1", "orders");
     await node.leaveTransactionHanging("orders");
     await node.call("POST", "/v1/topics/reminders/records?delayMs=3600000", { value: "call back" });
-    await node.createQueue("workers", "jobs");
-    await node.createStuckQueue("webhooks");
     await node.call("PATCH", "/v1/quotas", {
       entity: { user: "alice" },
       values: { producer_byte_rate: 2 ** 20 },
@@ -105,14 +105,6 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
       ["hanging", "/transactions", "orders/0"],
       ["create-acl", "/security/acls", "Resource name", "Create ACL"],
       ["set-quota", "/security/quotas", "Client ID", "Set quota"],
-      ["queues", "/queues", "jobs (workers)"],
-      ["queue", "/queues/workers", "Deleted unfinished"],
-      ["change-queue", "/queues/workers", "Longest backoff", "Change"],
-      ["dead-letters", "/queues/workers", "unknown codec"],
-      ["redrive", "/queues/workers", "Topics", "Send dead letters back"],
-      ["stuck-jobs", "/queues/webhooks", "alice"],
-      ["job", "/queues/webhooks", "status 503", "Open"],
-      ["declare", "/queues", "Attempts", "Declare queue"],
       ["delayed", "/topics/reminders/delayed", "call back"],
       ["create", "/topics", "Other configs", "Create topic"],
       ["produce", "/topics/orders", "Headers", "Produce"],
@@ -121,8 +113,42 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
     await ui.page.close();
     provider.stop();
   }
+  if (isWanted("queues")) {
+    await using node = await startSecured();
+    const ui = await ConsolePage.open(browser, node.base);
+    await node.createQueue("workers", "jobs");
+    await node.createStuckQueue("webhooks");
+    const webhooks = await TestQueue.declare(node, "webhooks");
+    const reason = "Error: status 410 from https://hooks.example.com/orders: this endpoint is gone";
+    for (const id of ["paid-19", "paid-20"]) await webhooks.send(id, `owner-of-${id}`);
+    await webhooks.settle("reject", 2, { reason });
+    await webhooks.send("remind-17", "alice", "&delayMs=3600000");
+    await webhooks.produce(1, "?id=nightly&everyMs=86400000");
+    const imports = await TestQueue.declare(node, "imports");
+    const config = { "pyralog.share.unattended.ms": "1000" };
+    await node.call("PATCH", "/v1/groups/imports/config", { config });
+    await imports.produce(200);
+    await ui.logIn(admin);
+    await visit(ui, [
+      ["queues", "/queues", "No worker"],
+      ["queue-overview", "", "Queues that need attention"],
+      ["unattended", "/queues/imports", "Oldest job"],
+      ["queue", "/queues/webhooks", "Deleted unfinished"],
+      ["find-jobs", "/queues/webhooks?q=alice", "Remove 3 listed jobs"],
+      ["remove-jobs", "/queues/webhooks?q=alice", "remind-17", "Remove 3 listed jobs"],
+      ["dead-jobs", "/queues/webhooks", "Delete 2 listed dead jobs"],
+      ["job", "/queues/webhooks", "status 503", "Open"],
+      ["change-queue", "/queues/workers", "Rate limit", "Change"],
+      ["declare", "/queues", "Order", "Declare queue"],
+      ["clear-queue", "/queues/webhooks", "What this does", "Clear"],
+      ["delete-queue", "/queues/webhooks", "What this does", "Delete"],
+      ["delete-topic", "/topics/webhooks", "What this does", "Delete"],
+      ["reset-queue", "/queues/imports", "Reset to", "Reset offsets"],
+    ]);
+    await ui.page.close();
+  }
   if (isWanted("healthy") || isWanted("failing")) {
-    await using demo = await startDemo();
+    await using demo = await startDev("--demo");
     const ui = await ConsolePage.open(browser, demo.base);
     // Lets the charts fill.
     await Bun.sleep(20_000);

@@ -17,7 +17,7 @@ import {
 import { retryDelayMsMax } from "../../../contracts/log/share.ts";
 import { httpWaitMsMax, jsonBytesMax } from "../../../limits/limits.ts";
 import { JsonWriter, parseJsonRecord, RecordList } from "../../../record_codec/record_codec.ts";
-import { jobStates } from "../../../text/job_summary.ts";
+import { jobFilters } from "../../../text/job_summary.ts";
 import { readTextBody } from "../../gateway/body_reader.ts";
 import { conditionsOf, keyHeader } from "../../gateway/conditions.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
@@ -101,9 +101,9 @@ const sent = model("SentJob", {
 const listQuery = strictObject({
   ...topicField,
   state: Type.Optional({
-    ...oneOf(jobStates),
+    ...oneOf(jobFilters),
     description:
-      "Default: waiting, running and retrying. Dead jobs are the dead letters that were neither sent back nor deleted. Only a tracked queue has other finished jobs.",
+      "Default: waiting, running and retrying. Dead jobs are the dead letters that were neither sent back nor deleted. Only a tracked queue has other finished jobs. With any, the delayed jobs come first, and the dead jobs last.",
   }),
   order: Type.Optional({
     ...oneOf(["oldest", "newest"]),

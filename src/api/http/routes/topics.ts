@@ -410,6 +410,20 @@ function previewDeletion(session: Session, name: string, force = false) {
   return admin.previewTopicLoss(removalHostOf(session), name, null);
 }
 
+async function addPartitions(session: Session, name: string, count: number, dryRun?: boolean) {
+  await admin
+    .addPartitions(session, session.topic(name).name, count, dryRun)
+    .catch((error: unknown) => {
+      // The Kafka protocol has one code for an invalid name and an internal topic, and this topic exists.
+      if (!(error instanceof Problem) || error.slug !== "invalid-topic-name") throw error;
+      throw new Problem(
+        "internal-topic",
+        `topic ${name} is internal, so its partition count cannot change.`,
+        error.extra,
+      );
+    });
+}
+
 export function topicRoutes(gateway: Gateway) {
   const parse = jsonParser(gateway);
   return routeGroup(gateway, { tags: ["Topics"] })
@@ -616,12 +630,7 @@ export function topicRoutes(gateway: Gateway) {
     .post(
       "/v1/topics/:topic/partitions",
       async ({ session, params, query, body }) => {
-        await admin.addPartitions(
-          session,
-          session.topic(params.topic).name,
-          body.count,
-          query.dryRun,
-        );
+        await addPartitions(session, params.topic, body.count, query.dryRun);
         return describePartitions(session, params.topic);
       },
       {
