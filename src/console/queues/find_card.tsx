@@ -145,7 +145,8 @@ function JobTable({ queue, jobs }: { readonly queue: Queue; readonly jobs: reado
         {
           title: "Key",
           kind: "mono",
-          minWidth: 130,
+          width: 140,
+          narrowWidth: 120,
           cell: (row) => (
             <>
               <Preview payload={row.contents.key} />
@@ -153,7 +154,7 @@ function JobTable({ queue, jobs }: { readonly queue: Queue; readonly jobs: reado
             </>
           ),
         },
-        column.optional({ ...column.text("Job", nameOf), kind: "mono", minWidth: 130 }, 4),
+        column.optional({ ...column.text("Job", nameOf, 140), kind: "mono" }, 4),
         { title: "State", width: 108, cell: (row) => <StateBadge job={row} /> },
         column.optional(column.text("Attempt", formatAttempt, 90), 1),
         column.optional(column.text("Due", dueOf, 110), 2),

@@ -85,12 +85,14 @@ const actions: readonly JobAction[] = [
   {
     verb: "Remove",
     noun: "job",
-    effect: "A removed job is canceled, and never starts. A removed schedule stops.",
+    effect: "Each job is canceled, and never starts. A schedule stops.",
     isDestructive: true,
     appliesTo: ({ state }, { trackJobs }) =>
       state === "delayed" || (trackJobs && (state === "waiting" || state === "retrying")),
     async run(queue, jobs) {
-      return describeChange("Canceled", await changeEach(jobs, (job) => cancel(queue, job)), jobs);
+      // In an ordered queue, canceling a key's first job would let its next job start.
+      const canceledCount = await changeEach(jobs.toReversed(), (job) => cancel(queue, job));
+      return describeChange("Canceled", canceledCount, jobs);
     },
   },
   {

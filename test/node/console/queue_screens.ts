@@ -137,6 +137,16 @@ async function findsKeyInAnyState(stage: Stage): Promise<void> {
   expect(await found.getByRole("row").count()).toBe(8);
   expect(await ui.page.getByLabel("State", { exact: true }).inputValue()).toBe("any");
 
+  const ids: string[] = [];
+  for (let cursor: string | null = ""; cursor !== null; ) {
+    const query = `key=alice&state=any&limit=2${cursor && `&cursor=${cursor}`}`;
+    const page = await stage.call("GET", `/v1/groups/found/jobs?${query}`);
+    ids.push(...page.items.map(({ id }: { id: string }) => id));
+    cursor = page.nextCursor;
+  }
+  expect(ids).toEqual(["later", "nightly", "paid", "flaky", "dropped", "report", "bounced"]);
+  expect(await queue.list("id=bounced&state=any")).toMatchObject([{ deadLetter: { offset: 0 } }]);
+
   await stage.disturb("found");
   await queue.settle("accept", 1);
   await ui.see(/report\s*done/, found);
