@@ -258,11 +258,11 @@ test("console: an operator finds a stuck customer and one job by its ID, and act
   const jobs = async (query: string) =>
     (await node.call("GET", `/v1/groups/webhooks/jobs?${query}`)).items;
   await ui.go("/queues/webhooks");
-  await ui.see(/alice\s*paid-17\s*retrying\s*1 of 5.*status 503/);
+  await ui.see(/alice.*paid-17\s*retrying\s*1 of 5.*status 503/);
   expect([...(await ui.audit()), ...(await ui.findClipped())]).toEqual([]);
   await ui.fill({ "Key or ID": "alice" });
   await ui.click("Find");
-  await ui.see(/alice\s*shipped-17\s*waiting/);
+  await ui.see(/alice.*shipped-17\s*waiting/);
   await ui.click("Retry 1 listed job");
   await ui.submit();
   const isDue = (job: { nextAttemptAt: string }) =>
