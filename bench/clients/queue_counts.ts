@@ -2,7 +2,7 @@
 // alone and beside 1,000 other queues. Each of the 20 has waiting jobs, a delayed job and a dead letter.
 
 import { Command } from "commander";
-import { Client } from "../../src/client/client.ts";
+import { Client, type JobCounts } from "../../src/client/client.ts";
 import { exitOnSignals } from "../../test/harness/process/child.ts";
 import { Server } from "../../test/harness/servers/server.ts";
 import { startCpuMeter, threadCpuSeconds } from "../harness/cpu.ts";
@@ -27,16 +27,20 @@ async function fill(client: Client, name: string): Promise<void> {
 }
 
 /** The CPU ms of each round's mean page. It includes the node's idle work, but no JIT compilation. */
-async function measure(client: Client, pid: number): Promise<number[]> {
+async function measure(client: Client, pid: number, isConcurrent: boolean): Promise<number[]> {
   const queues = names.map((name) => client.queue(name));
   const cpuSeconds = () =>
     [...threadCpuSeconds(pid).values()].reduce((sum, { seconds }) => sum + seconds, 0);
+  const countAll = (): Promise<JobCounts[]> =>
+    isConcurrent
+      ? Promise.all(queues.map((queue) => queue.counts()))
+      : Array.fromAsync(queues, (queue) => queue.counts());
   const times = [];
   // The first round warms up.
   for (let round = 0; round <= rounds; round += 1) {
     const meter = startCpuMeter({ members: [{ pid }], cpuSeconds });
     for (let page = 0; page < pagesPerRound; page += 1)
-      for (const counts of await Promise.all(queues.map((queue) => queue.counts())))
+      for (const counts of await countAll())
         if (counts.waiting !== 3 || counts.delayed !== 1 || counts.dead !== 1)
           throw new Error(`wrong counts: ${JSON.stringify(counts)}`);
     times.push((1000 * meter().seconds) / pagesPerRound);
@@ -55,12 +59,13 @@ try {
       const batch = Array.from({ length }, (_, i) => client.queue(`other-${from + i}`));
       await Promise.all(batch.map((queue) => queue.declare()));
     }
-    const times = await measure(client, server.pid);
-    const all = times.map(rounded).join(", ");
-    console.log(
-      `beside ${count} queues: ${rounded(median(times))} ms (${all}); target ${targetMs}`,
-    );
+    for (const isConcurrent of [true, false]) {
+      const times = await measure(client, server.pid, isConcurrent);
+      const label = `${isConcurrent ? "at once" : "one by one"}, beside ${count} queues`;
+      console.log(`${label}: ${rounded(median(times))} ms (${times.map(rounded).join(", ")})`);
+    }
   }
+  console.log(`target: ${targetMs} ms`);
 } finally {
   await server.dispose();
 }

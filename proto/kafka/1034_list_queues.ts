@@ -30,6 +30,8 @@ export const ListQueues = api("ListQueues", {
     includeRelated: bool,
     /** Look up each queue's oldest job. Without that, no queue has the standstill "no-worker". */
     includeAges: bool.tag(0),
+    /** Unless it is empty, it selects these groups in place of `name`. A node may ignore it. */
+    groupIds: array(string).tag(1),
   },
   response: {
     /** With an error, the groups of some shards are missing. */

@@ -119,7 +119,7 @@ async function queueLagsOf(node: Endpoint, wanted: ReadonlySet<string>): Promise
   const { groups } = await node.call("ListQueues", {
     name: null,
     includeRelated: false,
-    includeAges: false,
+    includeAges: false, groupIds: [],
   });
   return groups
     .filter(({ groupId }) => wanted.has(groupId))

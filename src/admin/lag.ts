@@ -223,7 +223,7 @@ async function explainShareLag(
 
 async function findStandstills(node: Endpoint, group: string): Promise<LagFinding[]> {
   if (node.newestVersion("ListQueues") < 0) return [];
-  const request = { name: group, includeRelated: false, includeAges: true };
+  const request = { name: group, includeRelated: false, includeAges: true, groupIds: [group] };
   const { groups } = await node.call("ListQueues", request);
   const topics = groups.find(({ groupId }) => groupId === group)?.topics ?? [];
   return topics.flatMap((topic) => diagnoseStandstill(group, topic));

@@ -51,21 +51,29 @@ export interface QueueListing {
   readonly isComplete: boolean;
 }
 
+const countsOnly: Required<ListingOptions> = { includeAges: false, groupIds: [] };
+
 type Listed = ListQueuesResponse["groups"][number];
 
-/**
- * Lists the queues that the caller may describe, or only those whose topic or group has this name. Without
- * `includeAges` the leaders read no log, but no queue has an age or the status `no-worker`.
- */
+export interface ListingOptions {
+  /** With false, the leaders read no log, but no queue has an age or the status `no-worker`. */
+  readonly includeAges?: boolean;
+  /** Selects the queues of up to `listedGroupsMax` groups, in place of a name. */
+  readonly groupIds?: readonly string[];
+}
+
+/** Lists the queues that the caller may describe, or only those whose topic or group has this name. */
 export async function listQueues(
   cluster: Cluster,
   name: string | null = null,
-  includeAges = true,
+  { includeAges = true, groupIds = [] }: ListingOptions = {},
 ): Promise<QueueListing> {
-  const { groups, logs, redrives, delays, isComplete } = await collect(cluster, name, includeAges);
+  const { groups, logs, redrives, delays, isComplete } = await collect(cluster, name, { includeAges, groupIds });
+  const isSelected = (group: string, topic: string): boolean =>
+    groupIds.length > 0 ? groupIds.includes(group) : name === null || [group, topic].includes(name);
   const listed = [...groups.values()].flatMap((group) =>
     group.topics
-      .filter((topic) => name === null || name === group.groupId || name === topic.name)
+      .filter((topic) => isSelected(group.groupId, topic.name))
       .map((topic) => ({ group, topic })),
   );
   const counted = isComplete
@@ -96,17 +104,17 @@ export async function countDeadLetters(
 async function collect(
   cluster: Pick<Cluster, "eachNode">,
   name: string | null,
-  includeAges = false,
+  options = countsOnly,
 ) {
-  const request = (each: string | null, ages: boolean) =>
+  const request = (each: string | null, flags: typeof countsOnly) =>
     cluster.eachNode(async (node) => {
       if (node.newestVersion("ListQueues") < 0) throw needsUpgrade(node);
-      return node.call("ListQueues", { name: each, includeRelated: true, includeAges: ages });
+      return node.call("ListQueues", { name: each, includeRelated: true, ...flags });
     });
-  const first = await request(name, includeAges);
+  const first = await request(name, options);
   const listed = first.flatMap((each) => each.groups);
-  const others = name === null ? [] : unrelatedNames(listed, name);
-  const rounds = [first, ...(await Promise.all(others.map((each) => request(each, false))))];
+  const others = unrelatedNames(listed, name === null ? options.groupIds : [name]);
+  const rounds = [first, ...(await Promise.all(others.map((each) => request(each, countsOnly))))];
   const isComplete = rounds.every(coversAllShards);
   const responses = rounds.flat();
   const logs = PartitionMap.of(responses.flatMap((each) => each.deadLetterLogs));
@@ -123,12 +131,12 @@ async function collect(
 }
 
 /** Without a hold, only the coordinator knows which group and topic belong together. */
-function unrelatedNames(groups: readonly Listed[], name: string): string[] {
+function unrelatedNames(groups: readonly Listed[], requested: readonly string[]): string[] {
   const names = groups.flatMap(({ groupId, topics }) =>
     topics.flatMap((topic) => {
       if (topic.hold !== "" || topic.name === groupId) return [];
-      if (topic.name === name) return [groupId];
-      return groupId === name && topic.hasDelays ? [topic.name] : [];
+      if (requested.includes(groupId)) return topic.hasDelays ? [topic.name] : [];
+      return requested.includes(topic.name) ? [groupId] : [];
     }),
   );
   return [...new Set(names)];

@@ -27,7 +27,7 @@ export type QueueSurvey = Awaited<ReturnType<typeof surveyQueue>>;
 /** `listed` is missing unless the share group exists, and `queue` unless it also has the topic. */
 export async function surveyQueue(host: RemovalHost, { topic, group }: QueueId) {
   const [{ queues, isComplete }, responses] = await Promise.all([
-    listQueues(host, topic, false),
+    listQueues(host, topic, { includeAges: false }),
     host.eachNode(async (node) =>
       node.newestVersion("ListQueues") < 0
         ? []
@@ -35,7 +35,7 @@ export async function surveyQueue(host: RemovalHost, { topic, group }: QueueId) 
             await node.call("ListQueues", {
               name: group,
               includeRelated: false,
-              includeAges: false,
+              includeAges: false, groupIds: [group],
             })
           ).groups,
     ),

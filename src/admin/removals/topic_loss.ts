@@ -52,7 +52,7 @@ async function countQueueLosses(
   before: number,
 ): Promise<QueueLoss[]> {
   const [listing, holders] = await Promise.all([
-    unlessUnknown(host, listQueues(host, topic, false)),
+    unlessUnknown(host, listQueues(host, topic, { includeAges: false })),
     listHolders(host, topic),
   ]);
   const queues = listing?.queues.filter((each) => each.topic === topic) ?? [];

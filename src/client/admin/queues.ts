@@ -2,6 +2,7 @@
 
 import * as admin from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { listedGroupsMax } from "../../contracts/log/share.ts";
 import { checkArgument, checkOptions, groupName, topicName } from "../arguments/arguments.ts";
 import { clearRules, deleteRules, queueRules } from "../arguments/declaration_rules.ts";
 import { KafkaError, UsageError } from "../errors.ts";
@@ -35,6 +36,8 @@ export class Queues {
   readonly #admin: TopicWaiter;
   readonly #removals: admin.RemovalHost;
   readonly #jobs = new Map<string, QueueJobs>();
+  /** The counts that have not been requested yet. */
+  #counting: { readonly groups: Set<string>; readonly listing: Promise<admin.QueueListing> } | null = null;
 
   constructor(network: Network, owner: TopicWaiter, removals: admin.RemovalHost) {
     this.#removals = removals;
@@ -61,12 +64,32 @@ export class Queues {
    */
   async describe(name: string): Promise<readonly admin.QueueSummary[]> {
     checkArgument("queues.describe", "name", name, groupName);
-    return this.find(name, true);
+    const { queues } = await admin.listQueues(this.#network, name);
+    return this.#require(name, queues);
   }
 
-  /** @internal */
-  async find(name: string, includeAges: boolean): Promise<readonly admin.QueueSummary[]> {
-    const { queues } = await admin.listQueues(this.#network, name, includeAges);
+  /**
+   * The queues of a group, without ages. An admin page counts all its queues at once, so the calls of one
+   * turn share their requests.
+   * @internal
+   */
+  async countJobs(group: string): Promise<readonly admin.QueueSummary[]> {
+    if (this.#counting === null || this.#counting.groups.size >= listedGroupsMax) {
+      const groups = new Set<string>();
+      const listing = Promise.resolve().then(() => {
+        if (this.#counting?.groups === groups) this.#counting = null;
+        const groupIds = [...groups];
+        return admin.listQueues(this.#network, null, { includeAges: false, groupIds });
+      });
+      this.#counting = { groups, listing };
+    }
+    this.#counting.groups.add(group);
+    const { queues } = await this.#counting.listing;
+    return this.#require(group, queues.filter((each) => each.group === group));
+  }
+
+  /** The coordinator knows why a name has no queue. */
+  async #require(name: string, queues: readonly admin.QueueSummary[]) {
     if (queues.length === 0)
       await this.#network.atCoordinator(name, (node) => admin.requireQueue(node, name));
     return queues;

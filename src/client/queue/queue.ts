@@ -474,7 +474,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
    * const { waiting, dead } = await emails.counts();
    */
   async counts(): Promise<JobCounts> {
-    const all = await this.host.admin.queues.find(this.group, false);
+    const all = await this.host.admin.queues.countJobs(this.group);
     const found = all.find(({ topic, group }) => topic === this.name && group === this.group);
     if (found === undefined)
       throw new UsageError(`counts: queue ${this.name} does not exist; call declare() first`);

@@ -76,6 +76,9 @@ export const retryDelayMsMax = 0x7fffffff;
 export const ratePeriodMsMax = 366 * 86_400_000;
 export const shortRatePeriodMsMax = 0x7fffffff;
 
+/** The most groups that one ListQueues request may name. */
+export const listedGroupsMax = 200;
+
 /** In a load, this stands for any state that exists. */
 export const anyStateId = "*";
 

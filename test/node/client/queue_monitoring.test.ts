@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../../src/client/client.ts";
+import { formatHold, holdsConfig } from "../../../src/contracts/operations/queue_holds.ts";
 import { cli } from "../../harness/process/cli.ts";
 import { until } from "../../harness/until.ts";
 import { jsonType, send, startHttp } from "../http/http.ts";
@@ -10,7 +11,7 @@ let node: Awaited<ReturnType<typeof startHttp>>;
 let client: Client;
 
 beforeAll(async () => {
-  node = await startHttp({ node: { "kafka.offsets_topic_num_partitions": 1 } });
+  node = await startHttp({ node: { "kafka.offsets_topic_num_partitions": 5 } });
   client = new Client({ bootstrap: [node.server.address] });
 });
 
@@ -118,4 +119,18 @@ test("queue monitoring: a group whose unread records were deleted has one lag", 
   expect(report).toMatchObject({ lag: 9, trend: null, warnings: [{ code: "records-deleted" }] });
   expect(await client.admin.groups.lag("late")).toMatchObject([{ lag: 9 }]);
   expect(await metric("consumer_group_lag", "late")).toBe(9);
+});
+
+test("queue monitoring: concurrent counts are each queue's own, also for a hold without a group", async () => {
+  const queues = ["one", "two", "copied"].map((name) => client.queue(name));
+  await Promise.all(queues.slice(0, 2).map((queue) => queue.declare()));
+  // A mirror copies only this much of a queue that has never had a worker.
+  await client.topic("copied").declare({ partitions: 1 });
+  await client.admin.configure({ topic: "copied" }, { [holdsConfig]: formatHold("copied", "declared") });
+  await client.admin.configure({ group: "copied" }, { "share.auto.offset.reset": "earliest" });
+  for (const [i, queue] of queues.entries()) for (let n = 0; n <= i; n += 1) await queue.send(n);
+  const results = await Promise.allSettled([...queues, client.queue("none")].map((each) => each.counts()));
+  expect(results.map((each) => each.status === "fulfilled" && each.value.waiting)).toEqual([1, 2, 3, false]);
+  await client.queue("copied").delete();
+  expect(await summaryOf("copied")).toBeUndefined();
 });

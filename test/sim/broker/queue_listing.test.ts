@@ -2,6 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { listedGroupsMax } from "../../../src/contracts/log/share.ts";
 import { formatHold, holdsConfig } from "../../../src/contracts/operations/queue_holds.ts";
 import { shareCodec } from "../../../src/core/coordinator/groups.ts";
 import { isRejected } from "../../../src/wire/rejection.ts";
@@ -87,4 +88,16 @@ test("queue listing: a queue that has only a hold and configs, as after a mirror
     const { groups } = ask(coordinatorOf(cluster), "ListQueues", { name });
     expect(groups.map(({ partitions }) => partitions.map(({ lag }) => lag))).toEqual([[3, 0, 0]]);
   }
+});
+
+test("queue listing: a request can name several groups, up to a limit", () => {
+  const cluster = startQueue({});
+  for (const groupId of ["a", "b", "c"]) declare(cluster, { groupId });
+  const list = (groupIds: string[]) =>
+    ask(coordinatorOf(cluster), "ListQueues", { name: null, groupIds, includeRelated: true });
+  const { groups, deadLetterLogs } = list(["a", "c", "a", "none"]);
+  expect(groups.map(({ groupId }) => groupId)).toEqual(["a", "c"]);
+  expect(deadLetterLogs.map(({ topic }) => topic).sort()).toEqual(["dlq.a", "dlq.c"]);
+  const tooMany = Array.from({ length: listedGroupsMax + 1 }, (_, i) => `g${i}`);
+  expect(list(tooMany).errorCode).toBe(ErrorCode.INVALID_REQUEST);
 });

@@ -3,16 +3,17 @@
 // topics that the caller may not describe. A request for one name does not describe the other queues.
 //
 // Errors: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. The groups of the available shards are
-// still listed.
+// still listed. INVALID_REQUEST if the request names too many groups.
 
 import type {
   ListQueuesRequest as Request,
   ListQueuesResponse as Response,
 } from "../../../../proto/kafka/1034_list_queues.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { delayTopicOf } from "../../../contracts/log/delays.ts";
-import { redriveGroupSuffix } from "../../../contracts/log/share.ts";
+import { listedGroupsMax, redriveGroupSuffix } from "../../../contracts/log/share.ts";
 import type { Shard } from "../../coordinator/coordinator.ts";
 import { type ClusterImage, ConfigResource, type Topic } from "../../metadata/metadata.ts";
 import {
@@ -33,25 +34,40 @@ type Found = ReturnType<typeof findQueues>[number];
 /** By metadata index: the number of groups that have each dead-letter topic. */
 const userCounts = new WeakMap<ClusterImage, { index: number; counts: Map<string, number> }>();
 
+const tooManyGroups: Response = {
+  errorCode: ErrorCode.INVALID_REQUEST,
+  servedShardCount: 0,
+  shardCount: 1,
+  groups: [],
+  redrives: [],
+  deadLetterLogs: [],
+  delays: [],
+};
+
 function handle(broker: Broker, call: ListCall): void {
   run(list(broker, call), (response) => broker.reply(call, response));
 }
 
 function* list(broker: Broker, call: ListCall): Steps<Response> {
   const { groups, image, shares } = broker;
-  const { name, includeRelated, includeAges } = call.request;
+  const { name, includeRelated, includeAges, groupIds } = call.request;
+  const topic = name === null || groupIds.length > 0 ? undefined : image.topicByName(name);
   // Another node may coordinate the groups of a name, so they come from the metadata.
-  const named = name === null ? null : [name, ...(image.topicByName(name)?.holds.keys() ?? [])];
-  const related = named && [...new Set(named)];
+  const named = name === null ? null : [name, ...(topic?.holds.keys() ?? [])];
+  const selected = groupIds.length > 0 ? groupIds : named;
+  if (groupIds.length > listedGroupsMax) return tooManyGroups;
+  const related = selected && [...new Set(selected)];
   const inShard = (shard: Shard) => ({
     // A function, because measuring the size of the result would cost more than the listing.
     result: constant({
-      groups: groupsIn(broker, shard, name).flatMap((id) => findQueues(broker, call, shard, id)),
+      groups: groupsIn(shard, related, topic).flatMap((id) => findQueues(broker, call, shard, id)),
       redrives: includeRelated ? redrivesIn(broker, call, shard, related) : [],
     }),
   });
-  const [errorCode, shards] = yield* waitFor<[number, readonly ReturnType<typeof inShard>[]]>(
-    (done) => groups.executeOnAll(call, inShard, (...outcome) => done(outcome)),
+  const wanted = related && shardsOf(broker, related, topic);
+  type Outcome = [code: number, results: readonly ReturnType<typeof inShard>[], served: number];
+  const [errorCode, shards, servedShardCount] = yield* waitFor<Outcome>((done) =>
+    groups.executeOnAll(call, inShard, (...outcome) => done(outcome), wanted),
   );
   const holders =
     related?.filter((id) => shares.declarations.heldBy(id).length > 0) ??
@@ -67,12 +83,12 @@ function* list(broker: Broker, call: ListCall): Steps<Response> {
   const deadLetterLogs = includeRelated ? yield* findDeadLetterLogs(broker, call, related) : [];
   return {
     errorCode,
-    servedShardCount: shards.length,
+    servedShardCount,
     shardCount: image.topicByName("__consumer_offsets")?.slots.length ?? 0,
     groups: found.map((each) => describe(broker, call, each, progress.get(each.id) ?? [])),
     redrives: shards.flatMap(({ result }) => result().redrives),
     deadLetterLogs,
-    delays: includeRelated ? countDelays(broker, call) : [],
+    delays: includeRelated ? countDelays(broker, call, related) : [],
   };
 }
 
@@ -80,21 +96,29 @@ function constant<T>(value: T): () => T {
   return () => value;
 }
 
-/** The share groups that have this name, or a topic of this name. */
-function groupsIn({ image }: Broker, { shares }: Shard, name: string | null): string[] {
-  if (name === null) return [...shares.byId.keys()];
-  const topic = image.topicByName(name);
-  if (topic === undefined) return shares.byId.has(name) ? [name] : [];
-  const ids = [];
+/** Returns the groups among `ids`, and those that read the topic. `ids` is null for all, here and below. */
+function groupsIn({ shares }: Shard, ids: readonly string[] | null, topic?: Topic): string[] {
+  if (ids === null) return [...shares.byId.keys()];
+  const found = ids.filter((id) => shares.byId.has(id));
+  if (topic === undefined) return found;
   for (const { id, partitions } of shares.byId.values())
-    if (id === name || partitions.has(topic.id) || topic.holds.has(id)) ids.push(id);
-  return ids;
+    if (partitions.has(topic.id) && !found.includes(id)) found.push(id);
+  return found;
+}
+
+/** The loaded shards that have any of those groups, or the progress of their redrives. */
+function shardsOf({ groups }: Broker, ids: readonly string[], topic?: Topic): Set<Shard> {
+  const keys = ids.flatMap((id) => [id, id + redriveGroupSuffix]);
+  const shards = new Set(keys.flatMap((key) => groups.logOf(key)?.shard ?? []));
+  for (const shard of topic === undefined ? [] : groups.loadedShards)
+    if (groupsIn(shard, [], topic).length > 0) shards.add(shard);
+  return shards;
 }
 
 /** Returns the group with its topics, or nothing if the caller may not see what the request names. */
 function findQueues(broker: Broker, call: ListCall, shard: Shard | null, id: string) {
   const { access, image, shares } = broker;
-  const { name } = call.request;
+  const name = call.request.groupIds.length > 0 ? null : call.request.name;
   if (!access.isVisible(call, "Group", id)) return [];
   const group = shard?.shares.byId.get(id);
   const held = shares.declarations.heldBy(id);
@@ -110,7 +134,6 @@ function findQueues(broker: Broker, call: ListCall, shard: Shard | null, id: str
   ];
 }
 
-/** `groups` is null for all of them, here and below. */
 function redrivesIn(
   { access }: Broker,
   call: ListCall,
@@ -134,17 +157,16 @@ function redrivesIn(
 
 function countDelays(
   { access, delays, image, shares }: Broker,
-  call: ListCall,
+  call: ListCall, names: readonly string[] | null
 ): Response["delays"] {
-  const { name } = call.request;
   const ledFor = (topic: string) => {
     const slot = image.topicByName(delayTopicOf(topic))?.slotOf(0);
     return (slot === undefined ? undefined : delays.led.get(slot)) ?? [];
   };
   const led =
-    name === null
+    names === null
       ? [...delays.led.values()]
-      : [...new Set([name, ...shares.declarations.heldBy(name)])].flatMap(ledFor);
+      : [...new Set(names.flatMap((id) => [id, ...shares.declarations.heldBy(id)]))].flatMap(ledFor);
   return led
     .map((each) => delays.statusOf(each))
     .filter(({ topic, isLoaded }) => isLoaded && access.isVisible(call, "Topic", topic))

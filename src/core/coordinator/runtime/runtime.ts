@@ -114,17 +114,23 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   }
 
   /**
-   * Runs `plan` on every shard that this node leads. `code` is the error of any shard that failed.
+   * Runs `plan` on every shard that this node leads. `code` is the error of any shard that failed. A loaded
+   * shard that is not in `wanted` only counts as served.
    */
   executeOnAll<T>(
     call: Call,
     plan: (shard: S) => T,
-    done: (code: number, results: readonly T[]) => void,
+    done: (code: number, results: readonly T[], servedCount: number) => void,
+    wanted: ReadonlySet<S> | null = null,
   ): void {
     const results: T[] = [];
     let failed: number = ErrorCode.NONE;
-    const logs = this.#allLogs().filter(({ isLeader }) => isLeader);
-    const finished = countdown(logs.length, () => done(failed, results));
+    const led = this.#allLogs().filter(({ isLeader }) => isLeader);
+    const logs = led.filter(({ shard }) => wanted === null || !shard || wanted.has(shard));
+    const skippedCount = led.length - logs.length;
+    const finished = countdown(logs.length, () =>
+      done(failed, results, results.length + skippedCount),
+    );
     for (const log of logs) {
       const waiter = new Waiter<T>((code, result) => {
         if (result !== null) results.push(result);
