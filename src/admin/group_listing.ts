@@ -119,7 +119,8 @@ async function queueLagsOf(node: Endpoint, wanted: ReadonlySet<string>): Promise
   const { groups } = await node.call("ListQueues", {
     name: null,
     includeRelated: false,
-    includeAges: false, groupIds: [],
+    includeAges: false,
+    groupIds: [],
   });
   return groups
     .filter(({ groupId }) => wanted.has(groupId))

@@ -68,7 +68,10 @@ export async function listQueues(
   name: string | null = null,
   { includeAges = true, groupIds = [] }: ListingOptions = {},
 ): Promise<QueueListing> {
-  const { groups, logs, redrives, delays, isComplete } = await collect(cluster, name, { includeAges, groupIds });
+  const { groups, logs, redrives, delays, isComplete } = await collect(cluster, name, {
+    includeAges,
+    groupIds,
+  });
   const isSelected = (group: string, topic: string): boolean =>
     groupIds.length > 0 ? groupIds.includes(group) : name === null || [group, topic].includes(name);
   const listed = [...groups.values()].flatMap((group) =>

@@ -35,7 +35,8 @@ export async function surveyQueue(host: RemovalHost, { topic, group }: QueueId) 
             await node.call("ListQueues", {
               name: group,
               includeRelated: false,
-              includeAges: false, groupIds: [group],
+              includeAges: false,
+              groupIds: [group],
             })
           ).groups,
     ),

@@ -37,7 +37,10 @@ export class Queues {
   readonly #removals: admin.RemovalHost;
   readonly #jobs = new Map<string, QueueJobs>();
   /** The counts that have not been requested yet. */
-  #counting: { readonly groups: Set<string>; readonly listing: Promise<admin.QueueListing> } | null = null;
+  #counting: {
+    readonly groups: Set<string>;
+    readonly listing: Promise<admin.QueueListing>;
+  } | null = null;
 
   constructor(network: Network, owner: TopicWaiter, removals: admin.RemovalHost) {
     this.#removals = removals;
@@ -85,7 +88,10 @@ export class Queues {
     }
     this.#counting.groups.add(group);
     const { queues } = await this.#counting.listing;
-    return this.#require(group, queues.filter((each) => each.group === group));
+    return this.#require(
+      group,
+      queues.filter((each) => each.group === group),
+    );
   }
 
   /** The coordinator knows why a name has no queue. */

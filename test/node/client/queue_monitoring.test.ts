@@ -126,11 +126,21 @@ test("queue monitoring: concurrent counts are each queue's own, also for a hold 
   await Promise.all(queues.slice(0, 2).map((queue) => queue.declare()));
   // A mirror copies only this much of a queue that has never had a worker.
   await client.topic("copied").declare({ partitions: 1 });
-  await client.admin.configure({ topic: "copied" }, { [holdsConfig]: formatHold("copied", "declared") });
+  await client.admin.configure(
+    { topic: "copied" },
+    { [holdsConfig]: formatHold("copied", "declared") },
+  );
   await client.admin.configure({ group: "copied" }, { "share.auto.offset.reset": "earliest" });
   for (const [i, queue] of queues.entries()) for (let n = 0; n <= i; n += 1) await queue.send(n);
-  const results = await Promise.allSettled([...queues, client.queue("none")].map((each) => each.counts()));
-  expect(results.map((each) => each.status === "fulfilled" && each.value.waiting)).toEqual([1, 2, 3, false]);
+  const results = await Promise.allSettled(
+    [...queues, client.queue("none")].map((each) => each.counts()),
+  );
+  expect(results.map((each) => each.status === "fulfilled" && each.value.waiting)).toEqual([
+    1,
+    2,
+    3,
+    false,
+  ]);
   await client.queue("copied").delete();
   expect(await summaryOf("copied")).toBeUndefined();
 });

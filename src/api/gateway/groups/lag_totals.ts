@@ -114,7 +114,8 @@ async function describeQueues(poll: NodePoll, groups: readonly GroupSummary[]) {
   const listings = await poll.request("ListQueues", () => ({
     name: null,
     includeRelated: false,
-    includeAges: false, groupIds: [],
+    includeAges: false,
+    groupIds: [],
   }));
   for (const { response } of listings)
     for (const { groupId, partitions } of response.groups) {

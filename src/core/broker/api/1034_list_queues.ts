@@ -157,7 +157,8 @@ function redrivesIn(
 
 function countDelays(
   { access, delays, image, shares }: Broker,
-  call: ListCall, names: readonly string[] | null
+  call: ListCall,
+  names: readonly string[] | null,
 ): Response["delays"] {
   const ledFor = (topic: string) => {
     const slot = image.topicByName(delayTopicOf(topic))?.slotOf(0);
@@ -166,7 +167,9 @@ function countDelays(
   const led =
     names === null
       ? [...delays.led.values()]
-      : [...new Set(names.flatMap((id) => [id, ...shares.declarations.heldBy(id)]))].flatMap(ledFor);
+      : [...new Set(names.flatMap((id) => [id, ...shares.declarations.heldBy(id)]))].flatMap(
+          ledFor,
+        );
   return led
     .map((each) => delays.statusOf(each))
     .filter(({ topic, isLoaded }) => isLoaded && access.isVisible(call, "Topic", topic))
