@@ -225,6 +225,20 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogJobsOld"}', value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'pyralog_share_group_standstill{job="a",instance="n",group="g",topic="t",cause="no-worker"}'
+        values: _x10 1 1 stale _x17 1x90
+      - series: 'pyralog_share_group_standstill{job="a",instance="n",group="h",topic="t",cause="failing"}'
+        values: _x30 1x90
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 16m }
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{alertname="PyralogQueueNoWorker"}', value: 1 }
+          - { labels: '{alertname="PyralogQueueFailing"}', value: 1 }
+  - interval: 1m
+    input_series:
       - series: 'pyralog_share_group_lag{job="a",instance="n",group="g",topic="t"}'
         values: 7x120
       - series: 'pyralog_share_finished_jobs_total{job="a",instance="n",group="g",topic="t"}'
@@ -245,23 +259,6 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 115m
         exp_samples: [{ labels: '{alertname="PyralogQueueStalled"}', value: 1 }]
-  - interval: 1m
-    input_series:
-      - series: 'pyralog_share_group_standstill{job="a",instance="n",group="g",topic="t",cause="no-worker"}'
-        values: _x10 1 1 stale _x17 1x90
-      - series: 'pyralog_share_group_standstill{job="a",instance="n",group="h",topic="t",cause="failing"}'
-        values: _x30 1x90
-      - series: 'pyralog_key_index_failing_partitions{job="a",instance="n"}'
-        values: 0x30 2x90
-    promql_expr_test:
-      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 16m }
-      - { expr: ALERTS, eval_time: 29m }
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 50m
-        exp_samples:
-          - { labels: '{alertname="PyralogQueueNoWorker"}', value: 1 }
-          - { labels: '{alertname="PyralogQueueFailing"}', value: 1 }
-          - { labels: '{alertname="PyralogKeyIndexFailing"}', value: 1 }
   - interval: 1m
     input_series:
       - series: 'pyralog_delayed_lateness_seconds{job="a",instance="n",topic="t"}'
@@ -323,6 +320,15 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 65m
         exp_samples: [{ labels: '{alertname="PyralogCompactionFailing"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_key_index_failing_partitions{job="a",instance="n"}'
+        values: 0x30 2x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{ labels: '{alertname="PyralogKeyIndexFailing"}', value: 1 }]
   - interval: 1m
     input_series:
       - series: 'pyralog_remote_failing{job="a",instance="n"}'

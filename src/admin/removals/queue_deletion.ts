@@ -138,6 +138,9 @@ async function requireGroupDeletion(host: RemovalHost, group: string): Promise<v
   const { authorizedOperations } = await host.atCoordinator(group, async (node) => {
     const request = { groupIds: [group], includeAuthorizedOperations: true };
     const { groups } = await node.call("ShareGroupDescribe", request);
+    // A queue that a mirror has copied may have no group yet. DeleteGroups then checks the permission.
+    if (groups[0]?.errorCode === ErrorCode.GROUP_ID_NOT_FOUND)
+      return { authorizedOperations: deleteBit };
     return checkResult(node, groups[0], `group ${group}`);
   });
   if ((authorizedOperations & deleteBit) === 0) throw denial(host, "group", group);

@@ -13,7 +13,6 @@ export {
   describeProgress,
   type PartitionProgress,
   queuePartitions,
-  queueTopicsOf,
   surveyAll,
 } from "./progress.ts";
 export { findGroupless, observeQueue } from "./standstills.ts";

@@ -34,7 +34,7 @@ import { LoadedPartitions } from "./store/loaded_partitions.ts";
 import { onResultsRequest } from "./store/result_topic.ts";
 import { OldQueues } from "./declaration/old_queues.ts";
 import { OldestJobs } from "./oldest_jobs.ts";
-import { onSurvey } from "./progress.ts";
+import { onSurvey, queueTopicsOf } from "./progress.ts";
 import { Standstills } from "./standstills.ts";
 import { ShareFetches } from "./fetch/share_fetches.ts";
 import { locate, type ShareHost } from "./share_host.ts";
@@ -121,6 +121,11 @@ export class Shares implements PartitionFeature {
   rulesOf(group: string): ShareRules {
     const [loaded] = this.loaded.inGroup(group);
     return loaded?.rules ?? this.#host.image.configs.shareRules(group);
+  }
+
+  /** The topics and partitions that the counts of a group cover, given its stored states. */
+  topicsOf(group: string, stored: Parameters<typeof queueTopicsOf>[2]) {
+    return queueTopicsOf(this.#host.image, group, stored, this.declarations.heldBy(group));
   }
 
   /** Whether other jobs may wait for the outcomes of those that the group delivers from these partitions. */

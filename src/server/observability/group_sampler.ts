@@ -11,7 +11,6 @@ import { type MemoryPlan, scaleToLimit } from "../../limits/memory_plan.ts";
 import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import { countUsed } from "../../contracts/operations/offset_gaps.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import { queueTopicsOf } from "../../core/queue/queue.ts";
 import type { apis } from "../../wire/apis.ts";
 import { IsolationLevel } from "../../wire/markers.ts";
 import type { GroupSample, OffsetSample } from "./group_tracker.ts";
@@ -130,11 +129,11 @@ export function committedOffsets(broker: Broker, memory?: MemoryPlan) {
 
 /** Returns the topics of the share groups, with the partitions that the list of queues counts. */
 export function sampleQueues(broker: Broker) {
-  const { image, shares } = broker;
+  const { shares } = broker;
   const series = selectSeries(
     broker,
     (shard) => shard.shares.byId.values(),
-    ({ id, partitions }) => queueTopicsOf(image, id, partitions, shares.declarations.heldBy(id)),
+    ({ id, partitions }) => shares.topicsOf(id, partitions),
   );
   return series.map(({ group, topic, partitions }) => {
     const states = [...partitions.states()].flatMap(([partition, state]) => {
