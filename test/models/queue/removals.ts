@@ -4,6 +4,7 @@ import * as fc from "fast-check";
 import * as model from "./model.ts";
 import { groups, queueStep, show, topicStep, vias } from "./step.ts";
 import { flagsOf, type System, topicName, type Via } from "./system.ts";
+import { withoutUnreadCopies } from "./views.ts";
 
 const none = { waiting: 0, running: 0, delayed: 0, schedules: 0, dead: 0 };
 const rarely = fc.constantFrom(false, false, true);
@@ -34,6 +35,15 @@ function divide(counts: typeof none, lostNames: readonly string[]) {
   return { lost: part(true), kept: part(false) };
 }
 
+type Lost = { readonly waiting: number | null };
+
+/** These counts are those of the listing. */
+function withOwnJobs(topic: model.Topic, queue: model.Queue, lost: Lost) {
+  const { length } = queue.running;
+  const waiting = withoutUnreadCopies(topic, queue, (lost.waiting ?? Number.NaN) + length) - length;
+  return { ...lost, waiting };
+}
+
 async function runCommand(system: System, args: string[], flags: Record<string, boolean>) {
   const given = Object.entries(flags).flatMap(([flag, isSet]) => (isSet ? flag : []));
   return JSON.parse(await system.cli([...args, ...given, "--yes", "--output", "json"]));
@@ -41,8 +51,8 @@ async function runCommand(system: System, args: string[], flags: Record<string, 
 
 export const clear = fc.tuple(vias, groups, rarely, rarely).map(([via, group, delayed, dryRun]) =>
   queueStep(`${via}: ${group}.clear(${show({ delayed, dryRun })})`, group, {
-    async run(system) {
-      const calls: Record<Via, () => Promise<{ lost: object; kept: object }>> = {
+    async run(system, topic, queue) {
+      const calls: Record<Via, () => Promise<{ lost: Lost; kept: object }>> = {
         client: () => system.queue(group).clear({ delayed, dryRun }),
         http: () =>
           system.http("POST", `/queues/${topicName}/clear?dryRun=${dryRun}`, { group, delayed }),
@@ -53,7 +63,7 @@ export const clear = fc.tuple(vias, groups, rarely, rarely).map(([via, group, de
           }),
       };
       const { lost, kept } = await calls[via]();
-      return { lost, kept };
+      return { lost: withOwnJobs(topic, queue, lost), kept };
     },
     apply(topic, queue) {
       const counts = countJobs(topic, queue);
@@ -68,9 +78,9 @@ export const deleteQueue = fc
   .tuple(vias, groups, rarely, rarely)
   .map(([via, group, withTopic, dryRun]) =>
     queueStep(`${via}: ${group}.delete(${show({ topic: withTopic, dryRun })})`, group, {
-      async run(system) {
+      async run(system, topic, queue) {
         const query = `group=${group}&deleteTopic=${withTopic}&dryRun=${dryRun}`;
-        const calls: Record<Via, () => Promise<{ lost: object; kept: object }>> = {
+        const calls: Record<Via, () => Promise<{ lost: Lost; kept: object }>> = {
           client: () => system.queue(group).delete({ topic: withTopic, dryRun }),
           http: () => system.http("DELETE", `/queues/${topicName}?${query}`),
           cli: () =>
@@ -83,7 +93,7 @@ export const deleteQueue = fc
         // A client believes for 30 seconds that a queue is tracked, and a sequence has no clock.
         system.admin.queues.jobsOf({ topic: topicName, group }).forgetTracking();
         if (withTopic && !dryRun) await system.createTopic();
-        return { lost, kept };
+        return { lost: withOwnJobs(topic, queue, lost), kept };
       },
       apply(topic, queue) {
         const counts = countJobs(topic, queue);
@@ -102,15 +112,15 @@ export const previewTopicLoss = fc.constantFrom("http", "cli").map((via) =>
   topicStep(`${via}: topic.delete(dryRun=true)`, {
     isEnabled: (topic) =>
       model.queuesOf(topic).every(({ running }) => running.every((row) => !row.record?.isDeleted)),
-    async run(system) {
+    async run(system, topic) {
       const [{ lost, queues }] =
         via === "http"
           ? [await system.http("DELETE", `/topics/${topicName}?dryRun=true`)]
           : await runCommand(system, ["topic", "delete", topicName], { "--dry-run": true });
-      const jobs = queues.map((each: { group: string; lostJobs: number }) => [
-        each.group,
-        each.lostJobs,
-      ]);
+      const jobs = queues.map((each: { group: string; lostJobs: number }) => {
+        const queue = topic.queues.get(each.group);
+        return [each.group, queue && withoutUnreadCopies(topic, queue, each.lostJobs)];
+      });
       return { lost, jobs: Object.fromEntries(jobs) };
     },
     apply: (topic) => ({

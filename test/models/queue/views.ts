@@ -42,7 +42,7 @@ function statusOf(queue: model.Queue, row: model.Row | model.DelayedJob): Status
  * A queue without tracking counts offsets that it has not read. So it counts a copy for another queue until
  * a worker's fetch has passed that (docs/reference/queues.md).
  */
-function withoutUnreadCopies(topic: model.Topic, queue: model.Queue, count: number): number {
+export function withoutUnreadCopies(topic: model.Topic, queue: model.Queue, count: number): number {
   if (queue.settings.trackJobs) return count;
   const copies = topic.records.filter(({ onlyFor }) => (onlyFor ?? queue.group) !== queue.group);
   const excess = count - queue.rows.filter(model.isUnfinished).length;
