@@ -27,11 +27,15 @@ async function fill(client: Client): Promise<void> {
   await queue.work(({ id }) => Promise.reject(new PermanentError(`${id} has no address`)), options);
 }
 
+/** Repeated requests are measured twice, because the first ones include compiling the node's code. */
 async function measure(server: Server, title: string, count: number, call: () => Promise<unknown>) {
-  const before = treeCpuSeconds(server.pid);
-  for (let i = 0; i < count; i += 1) await call();
-  const ms = (1000 * (treeCpuSeconds(server.pid) - before)) / count;
-  console.log(`${title}: ${ms.toFixed(1)} ms of the node's CPU`);
+  const means = [];
+  for (let round = 0; round < (count > 1 ? 2 : 1); round += 1) {
+    const before = treeCpuSeconds(server.pid);
+    for (let i = 0; i < count; i += 1) await call();
+    means.push(((1000 * (treeCpuSeconds(server.pid) - before)) / count).toFixed(1));
+  }
+  console.log(`${title}: ${means.join(", and then ")} ms of the node's CPU`);
 }
 
 exitOnSignals();
@@ -39,6 +43,8 @@ const server = await Server.start({ node: { "server.http_addr": "127.0.0.1:0" } 
 try {
   await using client = new Client({ bootstrap: [server.address] });
   await fill(client);
+  // The node is still compiling and collecting after that load.
+  await Bun.sleep(3000);
   const queue = client.queue(name);
   const url = `${baseOf(server)}/v1/groups/${name}/jobs?state=dead&order=newest&limit=${pageJobs}`;
   await measure(server, `the newest ${pageJobs} of ${jobs}, over HTTP`, requests, async () => {

@@ -1,7 +1,7 @@
 // What a standby keeps right through a failover or a promotion with the default options.
 
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
-import { Client } from "../../src/client/client.ts";
+import { Client, type Queue } from "../../src/client/client.ts";
 import {
   failoverGapDefault as gap,
   offsetGapsConfig,
@@ -198,6 +198,34 @@ test.each([
   },
   60_000,
 );
+
+test("failover: dead jobs are listed, counted and sent back across the gap", async () => {
+  const topics = "mails,dlq.mails";
+  const fail = async (queue: Queue<unknown>, ...values: string[]) => {
+    for (const value of values) await queue.send(value, { key: value });
+    await queue.work(() => Promise.reject(new Error("down")), { untilEmpty: true, onError() {} });
+  };
+  const before = main.client.queue("mails");
+  const queue = standby.client.queue("mails");
+  await before.declare({ attempts: 1 });
+  await fail(before, "a", "b", "c");
+  expect(await before.deleteDead({ key: "b" })).toBe(1);
+  {
+    await using _ = startMirror(topics);
+    await until("the queue is copied", async () => {
+      const counts = await queue.counts().catch(() => null);
+      const lags = await standby.admin.groups.lag("mails").catch(() => []);
+      return counts?.dead === 2 && lags[0]?.lag === 0;
+    });
+    expect(await queue.deleteDead({ all: true }).catch(String)).toContain("is a mirror");
+  }
+  await failOver(topics);
+  await fail(queue, "d");
+  const jobs = await Array.fromAsync(queue.jobs({ state: "dead", order: "newest" }));
+  expect([jobs.map(({ value }) => value), (await queue.counts()).dead]).toEqual([["d", "c", "a"], 3]);
+  expect(await queue.redrive({ all: true })).toMatchObject({ sent: 3 });
+  expect(await queue.counts()).toMatchObject({ waiting: 3, dead: 0 });
+}, 60_000);
 
 test("failover: a key's history and version reach across the gap", async () => {
   const configs = { "pyralog.key.partitioner": "murmur2" };

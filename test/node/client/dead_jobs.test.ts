@@ -156,6 +156,21 @@ test("dead jobs: a retried job replaces its own outcome, and not that of a newer
   expect(await queue.lookUp({ id: "job-1" })).toMatchObject({ state: "done", value: 7 });
 });
 
+test("dead jobs: an import keeps a copy for its own queue, and makes no other record one", async () => {
+  const queue = await failedQueue(2);
+  await queue.redrive({ offset: 1 });
+  const headers = { "pyralog-redrive": "other" };
+  await node().client.producer().send({ topic: queue.name, value: "7", headers });
+  const topic = await node().newTopic();
+  const { out } = await node().cli(["export", queue.name]);
+  expect((await node().cli(["import", topic, "-"], { input: out })).code).toBe(0);
+  const consumed: number[] = [];
+  for await (const { records } of node().client.consumer([{ topic, partition: 0, from: "earliest" }], { untilEnd: true }))
+    for (const { offset, redriven } of records) if (redriven) consumed.push(offset);
+  expect(consumed).toEqual([2]);
+  expect(await run(node().client.queue<number>(topic))).toEqual([0, 1, 7]);
+});
+
 test("dead jobs: a list needs a worker's permissions, and the actions need more", async () => {
   const server = await Server.start({ node: saslSettings });
   try {

@@ -289,6 +289,30 @@ test("gateway: a redrive's claims outlast its coordinator", async () => {
   session.release();
 });
 
+test("gateway: below feature level 11, nothing is deleted, and no other queue gets a job", async () => {
+  const queues = { method: "PUT", headers: { "content-type": "application/json" } };
+  await handle("/v1/queues/held", { ...queues, body: "{}" });
+  await writer.produce(writer.topic("held"), partitionIndex(0), buildBatch([recordOf(1)]), -1);
+  await createQueue("early", "held", [0]);
+  await createQueue("alone");
+  Object.defineProperty(gateway, "featureLevel", { value: 10, configurable: true });
+  try {
+    const detailOf = async (path: string, body: object) => (await post(path, body)).text();
+    expect(await detailOf("/v1/groups/early/redrive", { topic: "held" })).toContain("another queue");
+    expect(await detailOf("/v1/groups/alone/delete-dead-jobs", { all: true })).toContain("finalize");
+    await handle("/v1/topics/narrow/config", {
+      ...queues,
+      method: "PATCH",
+      body: JSON.stringify({ config: { "pyralog.queue.holds": "" } }),
+    });
+    expect(await detailOf("/v1/groups/alone/redrive", {})).toContain('"sent":1');
+    const last = await (await handle("/v1/topics/narrow/records?from=last:1")).text();
+    expect(last).not.toContain("pyralog-redrive");
+  } finally {
+    Reflect.deleteProperty(gateway, "featureLevel");
+  }
+});
+
 test("gateway: a redrive appends keys together, and a failed append is not overtaken", async () => {
   const keys = ["a", "b", "c", "a"];
   node.createTopic("failed", 1);
