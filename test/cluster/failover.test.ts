@@ -222,7 +222,10 @@ test("failover: dead jobs are listed, counted and sent back across the gap", asy
   await failOver(topics);
   await fail(queue, "d");
   const jobs = await Array.fromAsync(queue.jobs({ state: "dead", order: "newest" }));
-  expect([jobs.map(({ value }) => value), (await queue.counts()).dead]).toEqual([["d", "c", "a"], 3]);
+  expect([jobs.map(({ value }) => value), (await queue.counts()).dead]).toEqual([
+    ["d", "c", "a"],
+    3,
+  ]);
   expect(await queue.redrive({ all: true })).toMatchObject({ sent: 3 });
   expect(await queue.counts()).toMatchObject({ waiting: 3, dead: 0 });
 }, 60_000);

@@ -165,7 +165,10 @@ test("dead jobs: an import keeps a copy for its own queue, and makes no other re
   const { out } = await node().cli(["export", queue.name]);
   expect((await node().cli(["import", topic, "-"], { input: out })).code).toBe(0);
   const consumed: number[] = [];
-  for await (const { records } of node().client.consumer([{ topic, partition: 0, from: "earliest" }], { untilEnd: true }))
+  for await (const { records } of node().client.consumer(
+    [{ topic, partition: 0, from: "earliest" }],
+    { untilEnd: true },
+  ))
     for (const { offset, redriven } of records) if (redriven) consumed.push(offset);
   expect(consumed).toEqual([2]);
   expect(await run(node().client.queue<number>(topic))).toEqual([0, 1, 7]);

@@ -294,19 +294,20 @@ test("gateway: below feature level 11, nothing is deleted, and no other queue ge
   await handle("/v1/queues/held", { ...queues, body: "{}" });
   await writer.produce(writer.topic("held"), partitionIndex(0), buildBatch([recordOf(1)]), -1);
   await createQueue("early", "held", [0]);
-  await createQueue("alone");
+  node.createTopic("unheld", 1);
+  await writer.produce(writer.topic("unheld"), partitionIndex(0), buildBatch([recordOf(1)]), -1);
+  await createQueue("alone", "unheld");
   Object.defineProperty(gateway, "featureLevel", { value: 10, configurable: true });
   try {
     const detailOf = async (path: string, body: object) => (await post(path, body)).text();
-    expect(await detailOf("/v1/groups/early/redrive", { topic: "held" })).toContain("another queue");
-    expect(await detailOf("/v1/groups/alone/delete-dead-jobs", { all: true })).toContain("finalize");
-    await handle("/v1/topics/narrow/config", {
-      ...queues,
-      method: "PATCH",
-      body: JSON.stringify({ config: { "pyralog.queue.holds": "" } }),
-    });
-    expect(await detailOf("/v1/groups/alone/redrive", {})).toContain('"sent":1');
-    const last = await (await handle("/v1/topics/narrow/records?from=last:1")).text();
+    expect(await detailOf("/v1/groups/early/redrive", { topic: "held" })).toContain(
+      "another queue",
+    );
+    expect(await detailOf("/v1/groups/alone/delete-dead-jobs", { all: true })).toContain(
+      "finalize",
+    );
+    expect(await detailOf("/v1/groups/alone/redrive", { topic: "unheld" })).toContain('"sent":1');
+    const last = await (await handle("/v1/topics/unheld/records?from=last:1")).text();
     expect(last).not.toContain("pyralog-redrive");
   } finally {
     Reflect.deleteProperty(gateway, "featureLevel");
