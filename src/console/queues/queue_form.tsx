@@ -93,13 +93,7 @@ function NumberField(props: {
   const { label, name, value, empty, min = 1, hint } = props;
   return (
     <Field label={label} hint={hint}>
-      <input
-        name={name}
-        type="number"
-        min={min}
-        defaultValue={value ?? ""}
-        placeholder={empty}
-      />
+      <input name={name} type="number" min={min} defaultValue={value ?? ""} placeholder={empty} />
     </Field>
   );
 }

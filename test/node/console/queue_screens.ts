@@ -138,7 +138,7 @@ async function findsKeyInAnyState(stage: Stage): Promise<void> {
   expect(await ui.page.getByLabel("State", { exact: true }).inputValue()).toBe("any");
 
   const ids: string[] = [];
-  for (let cursor: string | null = ""; cursor !== null; ) {
+  for (let cursor: string | null = ""; cursor !== null;) {
     const query = `key=alice&state=any&limit=2${cursor && `&cursor=${cursor}`}`;
     const page = await stage.call("GET", `/v1/groups/found/jobs?${query}`);
     ids.push(...page.items.map(({ id }: { id: string }) => id));
