@@ -62,6 +62,14 @@ export const Produce = api("Produce", {
     })
       .since(9)
       .tag(extensionTag),
+    /**
+     * A Pyralog extension: the records [from, to) of a batch have options that only the group's tracked queue
+     * applies (ADR 327). Unless that queue holds the topic, GROUP_ID_NOT_FOUND lists them in `recordErrors`.
+     * The ranges of a batch ascend. A request that is read in pieces loses them.
+     */
+    trackedJobs: array({ entry: int32, groupId: string, from: int32, to: int32 })
+      .since(9)
+      .tag(extensionTag + 1),
   },
   response: {
     topics: array({

@@ -157,6 +157,7 @@ export abstract class Destination<T, Input> {
   protected async sendChecked(
     value: Input,
     given: SendOptions & AnyDelayOptions,
+    trackedGroup: string | null = null,
   ): Promise<Delivered | Scheduled> {
     // A version that is undefined by mistake must not turn the check off.
     if ("ifVersion" in given) checkArgument("send", "ifVersion", given.ifVersion, versionRule);
@@ -164,7 +165,7 @@ export abstract class Destination<T, Input> {
     if ((id ?? delayMs ?? deliverAt) !== undefined) {
       if (ifVersion !== undefined)
         throw new UsageError("send: a delayed record cannot have ifVersion");
-      return this.sendDelayed("send", value, given);
+      return this.sendDelayed("send", value, given, trackedGroup);
     }
     const encoded = this.codec.encode(value);
     const headers = this.codec.headersFor(value, options.headers);
@@ -175,6 +176,7 @@ export abstract class Destination<T, Input> {
         topic: this.name,
         value: encoded instanceof Promise ? await encoded : encoded,
       },
+      trackedGroup,
       ifVersion,
     );
   }
@@ -228,6 +230,7 @@ export abstract class Destination<T, Input> {
     call: "send" | "schedule",
     value: Input,
     options: SendOptions & AnyDelayOptions,
+    trackedGroup: string | null = null,
   ) {
     const encoded = this.codec.encode(value);
     const headers = this.codec.headersFor(value, options.headers) ?? [];
@@ -235,7 +238,7 @@ export abstract class Destination<T, Input> {
       topic: this.name,
       value: encoded instanceof Promise ? await encoded : encoded,
     };
-    return sendDelayed(call, { ...options, headers, ...record }, (each) => this.#send(each));
+    return sendDelayed(call, { ...options, headers, ...record }, (each) => this.#send(each, trackedGroup));
   }
 
   /**
@@ -261,14 +264,14 @@ export abstract class Destination<T, Input> {
     checkArgument("forward", "the field raw of the record", fieldOf(record, "raw"), object);
     const { key, value, headers } = record.raw;
     const kept = copyHeaders(headers, "sameJob");
-    return this.#send({ topic: this.name, key, value, headers: kept });
+    return this.#send({ topic: this.name, key, value, headers: kept }, null);
   }
 
-  async #send(record: OutgoingRecord, ifVersion?: string): Promise<Delivered> {
+  async #send(record: OutgoingRecord, trackedGroup: string | null, ifVersion?: string): Promise<Delivered> {
     try {
       const { producer, conditional } = this.host;
       return await (ifVersion === undefined
-        ? producer.send(record)
+        ? producer.sendJob(record, trackedGroup)
         : conditional.send(record, ifVersion));
     } catch (error) {
       return explainUnknownTopic(error);

@@ -311,7 +311,7 @@ export async function appendBatches(
   }
   const request = {
     transactionalId: null,
-    conditions: [],
+    conditions: [], trackedJobs: [],
     acks: -1,
     timeoutMs: appendTimeoutMs,
     topics,

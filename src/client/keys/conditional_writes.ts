@@ -320,6 +320,7 @@ class Lane {
             partitions: [{ index: partitionIndex(partition), records }],
           },
         ],
+        trackedJobs: [],
         conditions: writes.flatMap(({ version }, batchIndex) =>
           version === null ? [] : [{ entry: 0, batchIndex, version }],
         ),

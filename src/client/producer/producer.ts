@@ -8,6 +8,7 @@ import { keyOf } from "../consumer/offsets.ts";
 import { type ProducerOptions, producerOptionsOf } from "./producer_options.ts";
 import { ProducerSender } from "./producer_sender.ts";
 import { ProducerTopic } from "./producer_topic.ts";
+import { forJobOf } from "./tracked_jobs.ts";
 import {
   type Delivered,
   newRecord,
@@ -46,13 +47,20 @@ export class Producer {
    * @throws UnreachableError if delivery times out. The record may have been appended.
    */
   send(record: OutgoingRecord): Promise<Delivered> {
+    return this.sendJob(record, null);
+  }
+
+  /** With a group, fails with GROUP_ID_NOT_FOUND unless that is a tracked queue of the topic. @internal */
+  sendJob(record: OutgoingRecord, trackedGroup: string | null): Promise<Delivered> {
     return new Promise((resolve, reject) => {
       const { buffer, options } = this.#sender;
       if (buffer.bytes >= options.bufferBytes + overdraftBytesMax)
         throw new UsageError(
           `the producer's buffer is full with ${buffer.recordCount} records; await some sends or waitForCapacity() first`,
         );
-      this.enqueue(record, settle(resolve, reject));
+      const onDelivery = settle(resolve, reject);
+      this.#sender.hasTrackedJobs ||= trackedGroup !== null;
+      this.enqueue(record, trackedGroup === null ? onDelivery : forJobOf(trackedGroup, onDelivery));
     });
   }
 

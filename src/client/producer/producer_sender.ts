@@ -34,6 +34,7 @@ import {
 import type { ProducerOptions } from "./producer_options.ts";
 import { ProducerBuffer, type Stored } from "./producer_buffer.ts";
 import type { ProducerTopic } from "./producer_topic.ts";
+import { trackedJobsOf } from "./tracked_jobs.ts";
 
 const requestsPerLeaderMax = 5;
 const requestBytesMax = 8 * 1024 * 1024;
@@ -65,6 +66,8 @@ export class ProducerSender {
   flushCount = 0;
   /** Whether the user has set a timestamp. Only then can a record have expired before it is sent. */
   hasGivenTimestamps = false;
+  /** Whether any record has needed a tracked queue. */
+  hasTrackedJobs = false;
   readonly #leaders = new Map<number, Leader>();
   /** InitProducerId is in flight. Nothing is sent until it completes. */
   #isInitializing = false;
@@ -259,12 +262,14 @@ export class ProducerSender {
     // Without a response, the valid records of a rejected batch could not be sent again.
     if (this.hasGivenTimestamps && this.options.acks !== "none")
       for (const [, batch] of batches) requestOwnRules(batch.bytes);
+    const byTopic = Map.groupBy(batches, ([queue]) => queue.topic);
+    const marked = this.hasTrackedJobs ? [...byTopic.values()].flat() : [];
     const request = {
       transactionalId: null,
       acks: acksOf[this.options.acks],
       // The leader waits this long for its replicas. Its error names the cause, so it should come first.
       timeoutMs: Math.ceil(connection.timeoutMs / 2),
-      topics: [...Map.groupBy(batches, ([queue]) => queue.topic)].map(([name, each]) => ({
+      topics: [...byTopic].map(([name, each]) => ({
         name,
         topicId: noTopicId,
         partitions: each.map(([queue, batch]) => ({
@@ -272,7 +277,7 @@ export class ProducerSender {
           records: batch.bytes,
         })),
       })),
-      conditions: [],
+      conditions: [], trackedJobs: marked.flatMap(([, { callbacks }], entry) => trackedJobsOf(callbacks, entry)),
     };
     const version = connection.versionOf(apis.Produce, 12);
     if (request.acks === 0)

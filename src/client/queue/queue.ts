@@ -188,11 +188,11 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     const { id, delayMs, deliverAt, ifExists } = options;
     const timing = (delayMs ?? deliverAt) === undefined ? "now" : "delayed";
     const { host, queue } = this.#jobs;
-    const sent = await this.#sendJob("send", options, timing, async (rest, tracking) => {
+    const sent = await this.#sendJob("send", options, timing, async (rest, group, tracking) => {
       const mayBeKept = timing === "delayed" && (ifExists ?? "replace") !== "replace";
       // Without a wait, sends keep their order.
       if (!mayBeKept || id === undefined || tracking?.ordersDelays)
-        return this.sendChecked(value, rest);
+        return this.sendChecked(value, rest, group);
       const keptAt = await admin.findKeptDueTime(host, queue, options, tracking ?? null);
       return keptAt === null ? this.sendChecked(value, rest) : { id, deliverAt: keptAt };
     });
@@ -214,8 +214,8 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     options: ScheduleOptions & admin.JobOptions,
   ): Promise<Scheduled> {
     checkOptions("schedule", options, jobScheduleRules, ["id"]);
-    return this.#sendJob("schedule", options, "scheduled", (rest) =>
-      this.sendDelayed("schedule", value, rest),
+    return this.#sendJob("schedule", options, "scheduled", (rest, group) =>
+      this.sendDelayed("schedule", value, rest, group),
     );
   }
 
@@ -226,6 +226,7 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     timing: admin.JobTiming,
     send: (
       options: SendOptions & AnyDelayOptions,
+      trackedGroup: string | null,
       tracking?: admin.Tracking | null,
     ) => Promise<Sent>,
   ): Promise<Sent> {
@@ -233,15 +234,22 @@ export class Queue<T, Input = T, Result = unknown, ResultInput = Result> extends
     const options = passed === null ? given : { ...given, headers: passed };
     const needsTracking = admin.findTrackedOption(options, timing) !== null;
     if (!needsTracking && options.id === undefined)
-      return this.#jobs.inOrder(false, () => send(withoutJobOptions(options)));
-    const sent = this.#jobs.inOrder(needsTracking, (tracking) => {
+      return this.#jobs.inOrder(false, () => send(withoutJobOptions(options), null));
+    const attempt = (tracking: admin.Tracking | null): Promise<Sent> => {
       const error = admin.validateJob(this.#jobs.queue, options, timing, tracking);
       if (error !== null) return Promise.reject(new UsageError(`${call}: ${error}`));
       const headers = [...(passed ?? []), ...admin.jobHeadersOf(options, timing)];
       const id = timing === "now" ? undefined : options.id;
-      return send({ ...withoutJobOptions(options), id, headers }, tracking);
+      // The leader knows only the queues that hold its topic.
+      const group = needsTracking && tracking?.ordersDelays ? this.group : null;
+      return send({ ...withoutJobOptions(options), id, headers }, group, tracking);
+    };
+    return this.#jobs.inOrder(needsTracking, attempt).catch((error: unknown) => {
+      if (!hasCode(error, ErrorCode.GROUP_ID_NOT_FOUND)) return explainUnknownTopic(error);
+      // The job is not stored. The queue has been deleted, or has only lost its hold.
+      this.#jobs.forgetTracking();
+      return this.#jobs.inOrder(true, attempt).catch(explainUnknownTopic);
     });
-    return sent.catch(explainUnknownTopic);
   }
 
   /**

@@ -30,6 +30,12 @@ export type InputHandlers = {
 export interface AppendExtras {
   /** `batchIndex` is the index of the record that depends on the version. */
   readonly conditions: readonly { readonly batchIndex: number; readonly version: KeyVersion }[];
+  /** The records [from, to) may be stored only if the group is a tracked queue of the topic. */
+  readonly trackedJobs: readonly {
+    readonly groupId: string;
+    readonly from: number;
+    readonly to: number;
+  }[];
   /** Of a compressed batch for a keyed topic, which its validation has decompressed. */
   readonly keyDigests: Float64Array | undefined;
 }

@@ -21,13 +21,14 @@ import { RecordCaches } from "./select/record_caches.ts";
 import { type Acknowledgment, selectorKindOf, storesLocks } from "./select/selector.ts";
 import { SuspectTurns } from "./suspect_turns.ts";
 import type { FetchDone } from "./fetch/pending_fetch.ts";
-import { type PartitionFeature, serveLeaderCall } from "../partition/partition.ts";
+import { type AppendRejection, type ClientAppend, type PartitionFeature, serveLeaderCall } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declaration/declarations.ts";
 import { onLeaderCommand, onResume } from "./leader_commands.ts";
 import { JobLookups } from "./jobs/job_lookups.ts";
 import { JobRequests } from "./jobs/job_requests.ts";
 import { QueueSyncs } from "./jobs/queue_syncs.ts";
+import { rejectUntrackedJobs } from "./jobs/untracked_jobs.ts";
 import { findHolder, onFindHolder } from "./store/holders.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
 import { LoadedPartitions } from "./store/loaded_partitions.ts";
@@ -324,6 +325,10 @@ export class Shares implements PartitionFeature {
     this.#turns.onChange(loaded);
     this.fetches.onChange(loaded);
   };
+
+  checkAppend(append: ClientAppend): Uint8Array | AppendRejection {
+    return rejectUntrackedJobs(this.#host.image, append) ?? append.batch;
+  }
 
   onConnectionClosed(connection: number): void {
     this.sessions.onConnectionClosed(connection);

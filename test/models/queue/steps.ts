@@ -5,7 +5,6 @@ import * as fc from "fast-check";
 import { until } from "../../harness/until.ts";
 import * as model from "./model.ts";
 import {
-  errorOf,
   groups,
   ids,
   keys,
@@ -69,19 +68,6 @@ function isWorthSending(queue: model.Queue, job: model.Job, isDelayed: boolean):
   }
 }
 
-/**
- * A client that has just found its queue tracked learns of a deletion only after its write. If the job has an
- * ID, the send then fails, and says that the job is stored. Its other options apply once the queue is declared.
- */
-function isStoredUnchecked(
-  { isDeclared, settings }: model.Queue,
-  job: model.Job,
-  actual: unknown,
-): boolean {
-  if (isDeclared || !settings.trackJobs) return false;
-  return job.id === undefined ? actual === false : /is stored.*declare/.test(errorOf(actual) ?? "");
-}
-
 export const send = fc.tuple(vias, groups, jobs).map(([via, group, job]) =>
   queueStep(`${via}: ${group}.send(${show(job)})`, group, {
     value: job.value,
@@ -94,13 +80,6 @@ export const send = fc.tuple(vias, groups, jobs).map(([via, group, job]) =>
       return isDuplicate === null && performance.now() - startMs > 5000 ? "undecided" : isDuplicate;
     },
     apply(topic, queue, actual) {
-      if (via === "client" && isStoredUnchecked(queue, job, actual)) {
-        model.send(
-          topic,
-          job.id === undefined ? job : { ...job, ifExists: job.ifExists ?? "skip" },
-        );
-        return actual;
-      }
       const record = model.send(topic, prepare(queue, job, false, "skip"));
       if (actual === "undecided") return actual;
       return queue.rows.some((row) => row.record === record && row.state === "duplicate");

@@ -1,6 +1,7 @@
 // Only a job's first send sets its options, and a queue never accepts an ID that it ignores.
 
 import { expect, test } from "bun:test";
+import { QueueConfig } from "../../../src/contracts/log/share.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { useNode } from "../defaults/node.ts";
 
@@ -87,14 +88,35 @@ test("job options: an upload neither drops a job nor replaces one", async () => 
 });
 
 test("job options: after its group is deleted, a queue rejects IDs until it is declared", async () => {
-  const { queue, post } = await newQueue();
+  const { queue, post, drain } = await newQueue();
   await queue.send(0, { id: "a" });
   await node().client.admin.groups.delete(queue.name);
   expect((await post("jobs?id=b", { value: 1 })).body.detail).toContain("declare the queue");
-  const messageOf = async (id: string) => String(await rejectionOf(queue.send(2, { id })));
-  // The client has checked the queue only a moment ago.
-  expect(await messageOf("c")).toMatch(/the job is stored.*declare the queue/);
-  expect(await messageOf("d")).toMatch(/id needs a tracked queue.*declare the queue/);
+  // The client has checked the queue only a moment ago, and the first three jobs share a batch.
+  const sends = [{ id: "c" }, {}, { priority: 1 }, { delayMs: 1, attempts: 1 }];
+  const outcomes = await Promise.all(
+    sends.map((each, i) => queue.send(10 + i, each).then(() => "stored", String)),
+  );
+  const rejected = expect.stringMatching(/needs a tracked queue.*declare the queue/);
+  expect(outcomes).toEqual([rejected, "stored", rejected, rejected]);
   await queue.declare();
   expect(await queue.send(3, { id: "e" })).toMatchObject({ offset: 2, isDuplicate: false });
+  expect(await drain()).toMatchObject([0, 11, 3].map((value) => ({ value })));
+});
+
+test("job options: after its topic is deleted, a queue stores no job with an ID", async () => {
+  const { queue, drain } = await newQueue();
+  await queue.send(0, { id: "a" });
+  await node().client.admin.topics.delete(queue.name);
+  await node().client.topic(queue.name).declare({ partitions: 1 });
+  expect(String(await rejectionOf(queue.send(1, { id: "b" })))).toContain("needs a tracked queue");
+  await queue.declare({ trackJobs: true });
+  expect(await drain()).toEqual([]);
+});
+
+test("job options: a tracked queue that has lost its hold still takes IDs", async () => {
+  const { queue } = await newQueue();
+  await queue.send(0, { id: "a" });
+  await node().client.admin.topics.configure(queue.name, { [QueueConfig.holds]: null });
+  expect(await queue.send(1, { id: "a" })).toMatchObject({ offset: 1, isDuplicate: true });
 });

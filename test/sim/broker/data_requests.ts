@@ -64,7 +64,7 @@ export function produceRequest(
     acks,
     timeoutMs: 1000,
     topics: [{ name, topicId: noTopicId, partitions: [{ index, records }] }],
-    conditions: [],
+    conditions: [], trackedJobs: [],
   };
 }
 

@@ -11,18 +11,23 @@ type ExtrasReader = (entry: number, summaryAt: number) => AppendExtras | null;
 
 /** Returns null if no batch has extras. */
 export function extrasReaderOf({ request, keyDigests }: Call<ProduceRequest>): ExtrasReader | null {
-  if (request.conditions.length === 0 && keyDigests === undefined) return null;
+  if (request.conditions.length + request.trackedJobs.length === 0 && keyDigests === undefined) return null;
   const byEntry = Map.groupBy(request.conditions, ({ entry }) => entry);
+  const jobsByEntry = Map.groupBy(request.trackedJobs, ({ entry }) => entry);
   return (entry, summaryAt) => {
+    const jobs = jobsByEntry.get(entry);
     const conditions = byEntry.get(entry);
     const digests = keyDigests?.get(summaryAt);
-    if (conditions === undefined && digests === undefined) return null;
-    return { conditions: conditions ?? [], keyDigests: digests };
+    if (conditions === undefined && jobs === undefined && digests === undefined) return null;
+    return { conditions: conditions ?? [], trackedJobs: jobs ?? [], keyDigests: digests };
   };
 }
 
 /** The memory that a waiting batch keeps for its extras. */
 export function extrasBytes(extras: AppendExtras | null): number {
   if (extras === null) return 0;
-  return (extras.keyDigests?.byteLength ?? 0) + requestElementBytes * extras.conditions.length;
+  const { conditions, trackedJobs, keyDigests } = extras;
+  const idBytes = trackedJobs.reduce((sum, { groupId }) => sum + 2 * groupId.length, 0);
+  const count = conditions.length + trackedJobs.length;
+  return (keyDigests?.byteLength ?? 0) + idBytes + requestElementBytes * count;
 }
