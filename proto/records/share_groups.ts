@@ -71,6 +71,7 @@ export const deliveryState = {
       .nullable()
       .default(null)
       .tag(2),
+    skippedFrom: int64.default(-1).tag(3),
   })
     .nullable()
     .default(null)

@@ -132,6 +132,8 @@ export interface DeliveryState {
     readonly decidedOffset: number;
     /** The state has every canceled job and duplicate from this offset on. -1 below feature level 11. */
     readonly droppedFrom: number;
+    /** A reset has skipped the offsets from here to the start offset before any leader has read them. Or -1. */
+    readonly skippedFrom: number;
     /** Null unless the topic has a delay topic. It needs feature level 11. */
     readonly order: StoredOrder | null;
   } | null;

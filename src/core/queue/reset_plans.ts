@@ -11,6 +11,7 @@ import {
   countKeptDropped,
   effectOfReset,
   lacksDroppedJobs,
+  markUnscanned,
   type PagedState,
   rewindTo,
   skipTo,
@@ -90,12 +91,13 @@ export function planResets(
   if (code !== ErrorCode.NONE) return code;
   for (const { topicId, partition, startOffset: target, skipsAhead, paged } of entries) {
     if (paged === null || (skipsAhead && target <= paged.state.startOffset)) continue;
-    const { state } = paged;
+    const state =
+      image.featureLevel >= release11Level ? markUnscanned(paged.state, target) : paged.state;
     // A load cuts the state off where its epoch has ended, and the target may be in a later epoch.
     const isInEpoch = target <= coveredEnd({ ...state, runs: runsOf(state) });
     const value = {
       ...state,
-      ...(skipsAhead ? skipTo(paged, target).state : rewindTo(state, target)),
+      ...(skipsAhead ? skipTo({ ...paged, state }, target).state : rewindTo(state, target)),
       deadCount: 0,
       deletedCount: 0,
       // As in any reset, the new ID rejects the saves of the current leader.

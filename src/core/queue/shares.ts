@@ -12,7 +12,7 @@ import type { NodeId, PartitionIndex, Slot, TopicId } from "../../base/ids.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import { PostponeScope, progressBytesMax } from "../../contracts/log/jobs.ts";
 import { AcknowledgeType, postponeType, ShareSessionEpoch } from "../../contracts/log/share.ts";
-import { ownerOf } from "../../limits/memory_plan.ts";
+import { nodeOwner, ownerOf } from "../../limits/memory_plan.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { countdown, shareCodec } from "../coordinator/groups.ts";
 import type { ShareRules } from "../metadata/metadata.ts";
@@ -117,6 +117,7 @@ export class Shares implements PartitionFeature {
     this.oldestJobs = new OldestJobs(host);
     this.#oldQueues = new OldQueues(host);
     host.partitions.holds.findHolder = (group, slot) => findHolder(host, group, slot);
+    host.partitions.holds.indexJobs = (topic) => this.jobs.index(nodeOwner, topic);
   }
 
   rulesOf(group: string): ShareRules {

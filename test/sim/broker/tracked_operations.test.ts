@@ -3,6 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { waitFor } from "../../../src/base/steps.ts";
 import { AcknowledgeType, QueueConfig } from "../../../src/contracts/log/share.ts";
 import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import type { ScriptedCluster } from "../scripted.ts";
@@ -65,6 +66,13 @@ function trim(cluster: ScriptedCluster, offset: number): void {
   const topics = [{ name: "t", partitions: [{ offset }] }];
   const response = ask(leaderOf(cluster, "t"), "DeleteRecords", { topics, timeoutMs: 1000 });
   expect(response.topics[0]?.partitions[0]?.errorCode).toBe(NONE);
+}
+
+/** As if the queue had failed to load before the trim. */
+function trimUnseen(cluster: ScriptedCluster, offset: number): void {
+  const { jobs } = leaderOf(cluster, "t").node.broker.shares;
+  spyOn(jobs, "index").mockImplementation(() => waitFor((done) => done()));
+  trim(cluster, offset);
 }
 
 function passTwoDays(cluster: ScriptedCluster): void {
@@ -167,11 +175,54 @@ test("tracked operations: a job that is deleted while no leader has it loaded hi
   send(cluster, skip("a"), { id: "b", ifExists: "rerun" });
   expect([confirmJobs(cluster, 2, 3).duplicates, worker.settle(1, 1)]).toEqual([[0, 0], NONE]);
   unload(cluster);
-  // Retention does not load the queue.
-  const { jobs } = leaderOf(cluster, "t").node.broker.shares;
-  spyOn(jobs, "whenIndexed").mockImplementation((_call, _topic, done) => done());
-  trim(cluster, 4);
+  trimUnseen(cluster, 4);
   expect(states(cluster, "a", "b")).toBe("-1:removed -1:removed");
+});
+
+/** Jobs "a" and "old" are done. A producer has then sent "a" and "new", which no leader has read. */
+function startWithUnscannedJobs(): ScriptedCluster {
+  const cluster = startTracked();
+  send(cluster, skip("a"), skip("old"));
+  expect(drain(cluster)).toEqual([0, 1]);
+  unload(cluster);
+  send(cluster, skip("a"), skip("new"));
+  expect([...leaderOf(cluster, "t").node.broker.shares.loaded.all()]).toEqual([]);
+  return cluster;
+}
+
+test("tracked operations: retention gives an outcome to jobs that no leader has read", () => {
+  const cluster = startWithUnscannedJobs();
+  const configs = [{ name: "retention.bytes", configOperation: 0, value: "0" }];
+  const resources = [{ resourceType: 2, resourceName: "t", configs }];
+  const response = ask(leaderOf(cluster, "t"), "IncrementalAlterConfigs", { resources });
+  expect(response.responses[0]?.errorCode).toBe(NONE);
+  const { image, partitions } = leaderOf(cluster, "t").node.broker;
+  const slot = elementAt([image.topicByName("t")?.slotOf(0) ?? []].flat(), 0);
+  partitions.holds.expire(slot, partitions.highWatermarkOf(slot), { ms: -1, bytes: 0 });
+  cluster.tick(1000, 50);
+  expect(states(cluster, "a", "new", "old")).toBe("2:removed 3:removed 1:done");
+});
+
+test.each([true, false])(
+  "tracked operations: a reset gives an outcome to jobs that no leader has read (skipsAhead: %p)",
+  (skipsAhead) => {
+    const cluster = startWithUnscannedJobs();
+    for (const offset of [3, 4])
+      expect(reset(cluster, offset, { skipsAhead }).errorCode).toBe(NONE);
+    expect(states(cluster, "a", "new", "old")).toBe("2:removed 3:removed 1:done");
+    send(cluster, skip("a"));
+    expect(drain(cluster)).toEqual([4]);
+    unload(cluster);
+    expect(states(cluster, "a", "new")).toBe("4:done 3:removed");
+  },
+);
+
+test("tracked operations: a queue that could not read its deleted jobs shows no earlier outcome", () => {
+  const cluster = startWithUnscannedJobs();
+  trimUnseen(cluster, 3);
+  expect(states(cluster, "a", "new")).toBe("-1:unknown 3:waiting");
+  unload(cluster);
+  expect(states(cluster, "a")).toBe("-1:unknown");
 });
 
 test.each([

@@ -16,7 +16,9 @@ import type {
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset, type Offset, type Slot } from "../../../base/ids.ts";
+import { run } from "../../../base/steps.ts";
 import { partitionsPerCommandMax } from "../../../limits/limits.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
@@ -127,7 +129,7 @@ function awaitSnapshot({ image, partitions }: Broker, job: Job, done: () => void
 function awaitQueues(broker: Broker, call: DeleteCall, job: Job, done: () => void): void {
   const topic = job.topicMetadata;
   if (topic === undefined || topic.holds.size === 0) return done();
-  broker.shares.jobs.whenIndexed(call, topic, done);
+  run(broker.shares.jobs.index(ownerOf(call), topic), done);
 }
 
 function slotOf(job: Job): Slot {

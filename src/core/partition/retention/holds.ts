@@ -56,6 +56,8 @@ const lossReportMs = 3_600_000;
 export class RetentionHolds implements PartitionFeature {
   /** Set by the share groups. Returns null if the coordinator does not respond. */
   findHolder: ((group: string, slot: Slot) => Steps<Holder | null>) | null = null;
+  /** Set by the share groups. Only its record has the ID of a waiting job, which needs an outcome (ADR 411). */
+  indexJobs: ((topic: Topic) => Steps) | null = null;
   readonly #env: Environment;
   readonly #logs: Logs;
   readonly #trims: TrimProposals;
@@ -96,7 +98,13 @@ export class RetentionHolds implements PartitionFeature {
     if (isForced) held.forced = { from: held.forced?.from ?? from, to };
     else if (to >= (held.expired?.to ?? 0)) held.expired = { to, limits };
     this.#check(slot, topic, held);
-    if (isForced) this.#trims.add(slot, to, limits, 0);
+    if (!isForced) return;
+    const trim = (): void => {
+      if (this.#current(slot) === held) this.#trims.add(slot, to, limits, 0);
+    };
+    // On full disks, a partition does not open until retention has freed space.
+    if (this.indexJobs === null || !this.#logs.isOpen(slot)) trim();
+    else run(this.indexJobs(topic), trim);
   }
 
   /**

@@ -7,11 +7,11 @@
 import { noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
+import { all, run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
-import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
+import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { PageReader } from "../select/page_reader.ts";
 import type { Selector } from "../select/selector.ts";
@@ -102,14 +102,17 @@ export class JobRequests {
     run(this.#serve(ownerOf(call), target, slot, work), done);
   }
 
-  /** Calls `done` once the topic's tracked queues know the IDs of their jobs, or have failed to read them. */
-  whenIndexed(call: Call, { name, holds }: Topic, done: () => void): void {
+  /** Waits until the topic's tracked queues know the IDs of their jobs, or have failed to read them. */
+  *index(owner: string, { name, holds }: Topic): Steps {
     const { configs } = this.#supplies.host.image;
-    const groups = [...holds.keys()].filter((group) => configs.shareRules(group).isTracked);
-    const finishOne = countdown(groups.length, done);
-    const target = { topic: name, partition: 0, ids: [noBytes], offsets: [], needsTracking: true };
-    for (const groupId of groups)
-      this.serve(call, { ...target, groupId }, () => waitFor<object>((end) => end({})), finishOne);
+    const work = () => waitFor<object>((done) => done({}));
+    const query = { topic: name, partition: 0, ids: [noBytes], offsets: [], needsTracking: true };
+    const scans = [...holds.keys()].flatMap((groupId) => {
+      const target = { ...query, groupId };
+      const slot = configs.shareRules(groupId).isTracked ? this.#locate(target) : null;
+      return typeof slot === "number" ? [this.#serve(owner, target, slot, work)] : [];
+    });
+    yield* all(scans);
   }
 
   #locate({ topic: name, partition, ids, offsets, ...target }: JobsTarget): Slot | JobsError {

@@ -87,6 +87,7 @@ function moveTracking({ tracked, pages }: ExportedShareState, map: OffsetMap) {
     ...tracked,
     replayOffset: move(replayOffset),
     decidedOffset: move(decidedOffset),
+    skippedFrom: move(tracked.skippedFrom),
     droppedFrom: droppedFrom < 0 ? -1 : move(Math.max(droppedFrom, endOfDropped(pages, isLost))),
   };
 }

@@ -85,6 +85,14 @@ export function rewindTo(state: StoredState, target: number): StoredState {
   };
 }
 
+/** Lets the next leader of a tracked queue find the jobs that a reset to `target` skips before their scan. */
+export function markUnscanned(state: StoredState, target: number): StoredState {
+  const { tracked } = state;
+  const from = decidedEnd(state);
+  if (!tracked || target <= from || tracked.skippedFrom >= 0) return state;
+  return { ...state, tracked: { ...tracked, skippedFrom: from } };
+}
+
 /** Returns the state in which every job below `target` is finished, and the other jobs are unchanged. */
 export function skipTo({ state, pages }: PagedState, target: number) {
   const from = state.startOffset;

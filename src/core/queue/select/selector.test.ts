@@ -102,6 +102,7 @@ const kinds: Record<SelectorKind, Open> = {
       ...tracking,
       decidedOffset: 0,
       droppedFrom: 0,
+      skippedFrom: -1,
       order: null,
       isLevel11: () => true,
       onMalformed() {},

@@ -45,6 +45,7 @@ function trackingOf(
     recovery,
     decidedOffset: tracked?.decidedOffset ?? (isLevel11() ? end : 0),
     droppedFrom: tracked?.droppedFrom ?? (isLevel11() ? 0 : -1),
+    skippedFrom: tracked?.skippedFrom ?? -1,
     order: tracked?.recovery === recovery ? tracked.order : null,
     isLevel11,
     onMalformed: (offset, header) => malformed.add(partition, offset, header),

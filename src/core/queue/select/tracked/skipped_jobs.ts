@@ -16,6 +16,9 @@ import type { Pages } from "./pages.ts";
 
 type OnRemoved = (offset: number, id: IdDigest, attemptCount: number) => void;
 
+/** A load adds this many bits in one step at most, and lookups wait until the scan has read their records. */
+const unscannedMax = 250_000;
+
 export class SkippedJobs {
   readonly #bits: OffsetBits;
   readonly #hash: IdHash;
@@ -50,6 +53,13 @@ export class SkippedJobs {
       for (const offset of offsetsIn(bytes, TrackedPageKind.waiting))
         if (offset < startOffset && !this.#bits.has(offset)) this.#bits.add(offset);
     }
+  }
+
+  /** Takes the offsets [from, to), which no scan has reached. Returns false if there are too many. */
+  addUnscanned(from: number, to: number): boolean {
+    if (to - from > unscannedMax) return false;
+    for (let at = from; at < to; at += 1) if (!this.#bits.has(at)) this.#bits.add(at);
+    return true;
   }
 
   read(page: KeyPage): void {

@@ -90,6 +90,7 @@ class Queue {
       ...tracking,
       decidedOffset,
       droppedFrom,
+      skippedFrom: -1,
       order: null,
       isLevel11: () => true,
       onMalformed() {},

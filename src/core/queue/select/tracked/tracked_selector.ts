@@ -178,6 +178,9 @@ export class TrackedSelector extends Selector implements TrackedJobs {
         if (job.offset < end) this.#place(job, rules, now);
     } else this.#places.inherit(stored, inherited, now);
     this.#upgrade();
+    const { skippedFrom } = tracking;
+    if (skippedFrom >= 0 && !this.#skipped.addUnscanned(skippedFrom, startOffset))
+      this.#forgetOutcomes();
     if (isLevel11()) this.#skipped.collect(pages, startOffset);
   }
 
@@ -266,6 +269,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
       tracked: {
         ...this.#tracking,
         droppedFrom: this.#endings.dropped.from,
+        skippedFrom: -1,
         order: this.order.stored,
       },
     };
@@ -429,11 +433,20 @@ export class TrackedSelector extends Selector implements TrackedJobs {
 
   trim(logStart: number): void {
     if (this.#endings.dropped.trim(logStart)) this.isDirty = true;
+    const { decidedTo } = this;
+    const isUnread = decidedTo < logStart && countUsed(this.gaps(), decidedTo, logStart) > 0;
+    if (isUnread || this.#skipped.firstOffset < logStart) this.#forgetOutcomes();
     this.#skipped.forgetBelow(logStart);
     this.#removeBelow(logStart, true);
     if (this.scanOffset >= logStart) return;
     this.deletedCount += countUsed(this.gaps(), this.scanOffset, logStart);
     this.scanOffset = logStart;
+    this.isDirty = true;
+  }
+
+  /** Jobs have gone whose IDs are unknown, so any outcome may be that of an earlier job (rule 10). */
+  #forgetOutcomes(): void {
+    this.outcomes.shrink(0);
     this.isDirty = true;
   }
 
