@@ -238,7 +238,9 @@ export abstract class Destination<T, Input> {
       topic: this.name,
       value: encoded instanceof Promise ? await encoded : encoded,
     };
-    return sendDelayed(call, { ...options, headers, ...record }, (each) => this.#send(each, trackedGroup));
+    return sendDelayed(call, { ...options, headers, ...record }, (each) =>
+      this.#send(each, trackedGroup),
+    );
   }
 
   /**
@@ -267,7 +269,11 @@ export abstract class Destination<T, Input> {
     return this.#send({ topic: this.name, key, value, headers: kept }, null);
   }
 
-  async #send(record: OutgoingRecord, trackedGroup: string | null, ifVersion?: string): Promise<Delivered> {
+  async #send(
+    record: OutgoingRecord,
+    trackedGroup: string | null,
+    ifVersion?: string,
+  ): Promise<Delivered> {
     try {
       const { producer, conditional } = this.host;
       return await (ifVersion === undefined

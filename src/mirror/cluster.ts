@@ -311,7 +311,8 @@ export async function appendBatches(
   }
   const request = {
     transactionalId: null,
-    conditions: [], trackedJobs: [],
+    conditions: [],
+    trackedJobs: [],
     acks: -1,
     timeoutMs: appendTimeoutMs,
     topics,

@@ -188,7 +188,8 @@ export class PartitionReturn implements PartitionId {
     const { baseOffset } = await atLeader(source.network, this, async (node) => {
       const request = {
         transactionalId: null,
-        conditions: [], trackedJobs: [],
+        conditions: [],
+        trackedJobs: [],
         acks: -1,
         timeoutMs: node.timeoutMs,
         topics,

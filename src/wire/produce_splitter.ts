@@ -48,7 +48,8 @@ export class ProduceSplitter {
     transactionalId: null,
     acks: 0,
     timeoutMs: 0,
-    conditions: [], trackedJobs: [],
+    conditions: [],
+    trackedJobs: [],
   };
   // These describe the current piece.
   #topics: { name: string; topicId: TopicId; partitions: SplitPartition[] }[] = [];
@@ -89,7 +90,13 @@ export class ProduceSplitter {
   *#readRequest(): Steps {
     const transactionalId = this.#readString();
     const acks = this.#reader.view.getInt16(this.#take(2));
-    this.#fields = { transactionalId, acks, timeoutMs: this.#readInt32(), conditions: [], trackedJobs: [] };
+    this.#fields = {
+      transactionalId,
+      acks,
+      timeoutMs: this.#readInt32(),
+      conditions: [],
+      trackedJobs: [],
+    };
     for (let left = this.#readCount(); left > 0; left -= 1) yield* this.#readTopic();
     yield* this.#skipTags();
     yield* this.#skip(this.#end - this.#at + this.#restBytes);

@@ -277,7 +277,8 @@ export class ProducerSender {
           records: batch.bytes,
         })),
       })),
-      conditions: [], trackedJobs: marked.flatMap(([, { callbacks }], entry) => trackedJobsOf(callbacks, entry)),
+      conditions: [],
+      trackedJobs: marked.flatMap(([, { callbacks }], entry) => trackedJobsOf(callbacks, entry)),
     };
     const version = connection.versionOf(apis.Produce, 12);
     if (request.acks === 0)

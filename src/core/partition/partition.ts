@@ -107,6 +107,7 @@ export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";
 export type {
   AppendExtras,
+  AppendRejection,
   ClientAppend,
   MessageHandlers,
   PartitionFeature,

@@ -21,7 +21,12 @@ import { RecordCaches } from "./select/record_caches.ts";
 import { type Acknowledgment, selectorKindOf, storesLocks } from "./select/selector.ts";
 import { SuspectTurns } from "./suspect_turns.ts";
 import type { FetchDone } from "./fetch/pending_fetch.ts";
-import { type AppendRejection, type ClientAppend, type PartitionFeature, serveLeaderCall } from "../partition/partition.ts";
+import {
+  type AppendRejection,
+  type ClientAppend,
+  type PartitionFeature,
+  serveLeaderCall,
+} from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declaration/declarations.ts";
 import { onLeaderCommand, onResume } from "./leader_commands.ts";

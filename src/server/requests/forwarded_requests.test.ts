@@ -90,7 +90,14 @@ function produce(records: Uint8Array = Uint8Array.of(1, 2, 3)): ApiRequest<"Prod
   return {
     api: "Produce",
     caller,
-    body: { transactionalId: null, conditions: [], trackedJobs: [], acks: -1, timeoutMs: 1, topics },
+    body: {
+      transactionalId: null,
+      conditions: [],
+      trackedJobs: [],
+      acks: -1,
+      timeoutMs: 1,
+      topics,
+    },
   };
 }
 

@@ -18,7 +18,8 @@ export async function leaveTransactionHanging(network: Network, topic: string): 
   await network.topic(topic);
   await (await network.node(1)).request(apis.Produce, 9, {
     transactionalId: "unknown",
-    conditions: [], trackedJobs: [],
+    conditions: [],
+    trackedJobs: [],
     acks: -1,
     timeoutMs: 60_000,
     topics: [

@@ -97,7 +97,8 @@ export class TransactionalProducer {
           const connection = await this.#network.node(leader, "produce");
           const { topics } = await connection.request(apis.Produce, 12, {
             transactionalId: this.#id,
-            conditions: [], trackedJobs: [],
+            conditions: [],
+            trackedJobs: [],
             acks: -1,
             timeoutMs,
             topics: [{ name, topicId: noTopicId, partitions }],

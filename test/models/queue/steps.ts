@@ -4,16 +4,7 @@
 import * as fc from "fast-check";
 import { until } from "../../harness/until.ts";
 import * as model from "./model.ts";
-import {
-  groups,
-  ids,
-  keys,
-  type QueueStep,
-  queueStep,
-  show,
-  topicStep,
-  vias,
-} from "./step.ts";
+import { groups, ids, keys, type QueueStep, queueStep, show, topicStep, vias } from "./step.ts";
 import { hourMs } from "./system.ts";
 
 const sometimes = <T>(values: fc.Arbitrary<T>, oneIn: number) =>

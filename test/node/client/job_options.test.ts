@@ -1,7 +1,7 @@
 // Only a job's first send sets its options, and a queue never accepts an ID that it ignores.
 
 import { expect, test } from "bun:test";
-import { QueueConfig } from "../../../src/contracts/log/share.ts";
+import { holdsConfig } from "../../../src/contracts/operations/queue_holds.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { useNode } from "../defaults/node.ts";
 
@@ -107,7 +107,7 @@ test("job options: after its group is deleted, a queue rejects IDs until it is d
 test("job options: after its topic is deleted, a queue stores no job with an ID", async () => {
   const { queue, drain } = await newQueue();
   await queue.send(0, { id: "a" });
-  await node().client.admin.topics.delete(queue.name);
+  await node().client.admin.deleteTopic(queue.name);
   await node().client.topic(queue.name).declare({ partitions: 1 });
   expect(String(await rejectionOf(queue.send(1, { id: "b" })))).toContain("needs a tracked queue");
   await queue.declare({ trackJobs: true });
@@ -117,6 +117,6 @@ test("job options: after its topic is deleted, a queue stores no job with an ID"
 test("job options: a tracked queue that has lost its hold still takes IDs", async () => {
   const { queue } = await newQueue();
   await queue.send(0, { id: "a" });
-  await node().client.admin.topics.configure(queue.name, { [QueueConfig.holds]: null });
+  await node().client.admin.configure({ topic: queue.name }, { [holdsConfig]: null });
   expect(await queue.send(1, { id: "a" })).toMatchObject({ offset: 1, isDuplicate: true });
 });

@@ -41,7 +41,14 @@ function encode(node: InProcessNode, shape: Shape, { version = 9, acks = -1, seq
     }),
   }));
   const writer = new Writer();
-  const request = { transactionalId: null, conditions: [], trackedJobs: [], acks, timeoutMs: 1000, topics };
+  const request = {
+    transactionalId: null,
+    conditions: [],
+    trackedJobs: [],
+    acks,
+    timeoutMs: 1000,
+    topics,
+  };
   encodeRequestFrame(apis.Produce, version, sequence, "wide", writer, request);
   return writer.written().slice();
 }

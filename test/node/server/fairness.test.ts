@@ -71,7 +71,14 @@ function produceRequest(id: number, bytes: number): Uint8Array {
   const partitions = [{ index: partitionIndex(0), records }];
   const topics = [{ name: "t", topicId: noTopicId, partitions }];
   const writer = new Writer();
-  const request = { transactionalId: null, conditions: [], trackedJobs: [], acks: -1, timeoutMs: 1000, topics };
+  const request = {
+    transactionalId: null,
+    conditions: [],
+    trackedJobs: [],
+    acks: -1,
+    timeoutMs: 1000,
+    topics,
+  };
   encodeRequestFrame(apis.Produce, 9, id, "", writer, request);
   return writer.written().slice();
 }
@@ -245,7 +252,14 @@ test("server: a connection that waits for the disk is resumed once, however ofte
   const node = new InProcessNode({});
   const connection = node.connect(new MemorySocket());
   const writer = new Writer();
-  const request = { transactionalId: null, conditions: [], trackedJobs: [], acks: 1, timeoutMs: 0, topics: [] };
+  const request = {
+    transactionalId: null,
+    conditions: [],
+    trackedJobs: [],
+    acks: 1,
+    timeoutMs: 0,
+    topics: [],
+  };
   encodeRequestFrame(apis.Produce, 9, 0, "", writer, request);
   node.host.canStage = () => false;
   node.receive(connection, writer.written());
@@ -270,7 +284,8 @@ test("server: a deferred Produce takes a time slice", async () => {
   const writer = new Writer();
   encodeRequestFrame(apis.Produce, 9, 7, "", writer, {
     transactionalId: null,
-    conditions: [], trackedJobs: [],
+    conditions: [],
+    trackedJobs: [],
     acks: 1,
     timeoutMs: 1000,
     topics,
@@ -293,7 +308,14 @@ test("server: Kafka and gateway writes wait for the same write window, and a lig
     const records = buildBatch([{ key: null, value: new Uint8Array(bytes), timestamp: 1 }]);
     const topic = { name: "t", topicId: noTopicId };
     const topics = [{ ...topic, partitions: [{ index: partitionIndex(index), records }] }];
-    return { transactionalId: null, conditions: [], trackedJobs: [], acks: -1, timeoutMs: 1000, topics };
+    return {
+      transactionalId: null,
+      conditions: [],
+      trackedJobs: [],
+      acks: -1,
+      timeoutMs: 1000,
+      topics,
+    };
   };
   const dispatcher = new Dispatcher(node.host, { host: "", port: 0 });
   const caller = { principal: "User:ANONYMOUS", clientAddress: "127.0.0.1" };

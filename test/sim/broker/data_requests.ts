@@ -64,7 +64,8 @@ export function produceRequest(
     acks,
     timeoutMs: 1000,
     topics: [{ name, topicId: noTopicId, partitions: [{ index, records }] }],
-    conditions: [], trackedJobs: [],
+    conditions: [],
+    trackedJobs: [],
   };
 }
 

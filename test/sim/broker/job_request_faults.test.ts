@@ -7,7 +7,7 @@ import { JobState } from "../../../src/contracts/log/jobs.ts";
 import { QueueConfig } from "../../../src/contracts/log/share.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
-import { alterJobs, describeJobs, listJobs, send, statesOf } from "./job_requests.ts";
+import { alterJobs, bytesOf, describeJobs, listJobs, send, statesOf } from "./job_requests.ts";
 import { dropStates, useUpTick } from "./queue_fault_fixture.ts";
 import {
   ask,
@@ -82,12 +82,22 @@ test("job requests: a listing reads nothing while its partition is being closed"
 });
 
 test("job requests: a lookup makes a bounded number of reads, and ascending offsets share one", () => {
-  const cluster = start("a".repeat(40));
-  const offsets = [...Array(40).keys()];
+  const cluster = start("a".repeat(300));
+  const offsets = [...Array(300).keys()];
   const found = (order: number[]) =>
     describeJobs(cluster, { offsets: order }).jobs.map((job) => job.offset);
-  expect(found(offsets)).toEqual(offsets);
-  expect(found(offsets.toReversed())).toEqual(offsets.toReversed().slice(0, 32));
+  using reads = spyOn(cluster.node(1).node.broker.partitions.reads, "readOne");
+  expect([found(offsets), reads.mock.calls.length]).toEqual([offsets, 1]);
+  expect(found(offsets.toReversed())).toEqual(offsets.toReversed().slice(0, 256));
+});
+
+test("job requests: a lookup of scattered jobs returns the record of each", () => {
+  const cluster = start("", { [QueueConfig.tracksJobs]: "true" });
+  for (let from = 0; from < 600; from += 100)
+    send(cluster, ...Array.from({ length: 100 }, (_, i) => ({ id: `job-${from + i}` })));
+  const ids = Array.from({ length: 64 }, (_, i) => bytesOf(`job-${(i * 277) % 600}`));
+  const { jobs } = describeJobs(cluster, { ids, includesRecords: true });
+  expect(jobs.map(({ id }) => id && [...id])).toEqual(ids.map((id) => [...id]));
 });
 
 test("job requests: a job that waits for its dead letter is dead", () => {

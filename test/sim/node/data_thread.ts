@@ -202,7 +202,8 @@ export class DataThread implements Effects {
       port: this.machine.port,
       clientAddress: "127.0.0.1",
       principal: anonymous,
-      request: name === "Produce" ? { conditions: [], trackedJobs: [], ...(request as object) } : request,
+      request:
+        name === "Produce" ? { conditions: [], trackedJobs: [], ...(request as object) } : request,
       summaries: summarize(name === "Produce" ? (request as ProduceRequest).topics : []),
     };
   }

@@ -11,7 +11,8 @@ type ExtrasReader = (entry: number, summaryAt: number) => AppendExtras | null;
 
 /** Returns null if no batch has extras. */
 export function extrasReaderOf({ request, keyDigests }: Call<ProduceRequest>): ExtrasReader | null {
-  if (request.conditions.length + request.trackedJobs.length === 0 && keyDigests === undefined) return null;
+  if (request.conditions.length + request.trackedJobs.length === 0 && keyDigests === undefined)
+    return null;
   const byEntry = Map.groupBy(request.conditions, ({ entry }) => entry);
   const jobsByEntry = Map.groupBy(request.trackedJobs, ({ entry }) => entry);
   return (entry, summaryAt) => {

@@ -206,7 +206,13 @@ export class PendingProduce implements Expiring {
 
   #release(): void {
     this.topics = [];
-    const request = { ...this.request, transactionalId: null, topics: [], conditions: [], trackedJobs: [] };
+    const request = {
+      ...this.request,
+      transactionalId: null,
+      topics: [],
+      conditions: [],
+      trackedJobs: [],
+    };
     Object.assign(this.#call, unvalidated, { request });
   }
 

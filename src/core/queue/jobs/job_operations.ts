@@ -11,8 +11,8 @@ import { readPayload } from "../../../wire/records.ts";
 import { orderingGroupsOf } from "../../metadata/metadata.ts";
 import { readJobHeaders } from "../select/job_headers.ts";
 import { type JobView, jobView } from "../select/job_view.ts";
-import type { RecordPage } from "../select/record_page.ts";
 import { lookUpDelayed } from "./delayed_jobs.ts";
+import { type JobRecord, readJobRecords } from "./job_records.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";
 import { LogCursor, searchJobs } from "./job_search.ts";
 
@@ -31,10 +31,10 @@ export function unknownJob(offset: number): Job {
   return jobOf(jobView(offset, JobState.unknown), null, false, { now: 0, wall: 0 });
 }
 
-/** `page` is at the job's record. */
+/** `page` is the job's record, or a page that is at it. */
 function jobOf(
   { dueAt, ...view }: JobView,
-  page: RecordPage | null,
+  page: JobRecord | null,
   includesRecord: boolean,
   { now, wall }: { readonly now: number; readonly wall: number },
 ): Job {
@@ -114,20 +114,25 @@ function* lookUpJobs(
   const { state, tracked, loaded, supplies } = queue;
   const cursor = new LogCursor(queue);
   const views = [...(tracked?.lookUp(ids, loaded.rules) ?? []), ...trackedAt(queue, offsets)];
+  // The scan may have admitted a job that was appended after the request arrived.
+  const end = Math.max(cursor.end, tracked?.readOffset ?? 0);
+  const entries = views
+    .slice(0, delayed.length < ids.length ? delayed.length : undefined)
+    .map((known, i) => {
+      const payload = delayed[i] ?? null;
+      const offset = known?.offset ?? offsets[i - ids.length] ?? -1;
+      const needsRecord = tracked === null || (includesRecords && known !== undefined && !payload);
+      const isRead = needsRecord && cursor.logStart <= offset && offset < end;
+      return { known, payload, offset, isRead };
+    });
+  const wanted = entries.filter(({ isRead }) => isRead).map(({ offset }) => offset);
+  const records = yield* readJobRecords(queue, wanted, responseBytesMax);
+  if (isJobsError(records)) return records;
   const jobs: Job[] = [];
   let bytes = 0;
-  for (const [i, known] of views.entries()) {
-    const payload = i < ids.length ? delayed[i] : null;
-    if (payload === undefined) break;
-    const offset = known?.offset ?? offsets[i - ids.length] ?? -1;
-    const needsRecord = tracked === null || (includesRecords && known !== undefined && !payload);
-    // The scan may have admitted a job that was appended after the request arrived.
-    const end = Math.max(cursor.end, tracked?.readOffset ?? 0);
-    const canRead = needsRecord && cursor.logStart <= offset && offset < end;
-    const page = canRead ? yield* cursor.seek(offset) : undefined;
-    if (page === null || bytes >= responseBytesMax) break;
-    if (page !== undefined && isJobsError(page)) return page;
-    const record = page?.offset === offset ? page : null;
+  for (const { known, payload, offset, isRead } of entries) {
+    const record = isRead ? records.get(offset) : null;
+    if (record === undefined || bytes >= responseBytesMax) break;
     const view = tracked ? known : record && state.describe(offset, record.digest, loaded.rules);
     const queued = view ? jobOf(view, record, includesRecords, supplies.host) : unknownJob(offset);
     const job = payload === null ? queued : delayedJobOf(payload, queued, includesRecords);

@@ -32,25 +32,34 @@ export class PageReader {
     this.#scan = supplies.host.partitions.scans.open(partition.slot, owner, isNeeded);
   }
 
-  /** Returns null if there is nothing to read now, and a failure if it is known without a read. */
-  read(from: number, bytesMax: number): Steps<RecordPage | Failure> | Failure | null {
+  /** Returns null if there is nothing to read now, and a failure if it is known without a read. See `pageOf` for `isScanned`. */
+  read(
+    from: number,
+    bytesMax: number,
+    isScanned = false,
+  ): Steps<RecordPage | Failure> | Failure | null {
     const { host } = this.#supplies;
     // The read would fail at once, and its caller would repeat it in the same step.
     if (!host.partitions.isOpen(this.#partition.slot)) return null;
     const range = readableRange(host, this.#partition, from, this.#owner);
     if (range === null) return null;
     const known = oversized(from, host.oversized.recall(this.#partition.slot, from));
-    return known ?? this.#read(from, bytesMax, range);
+    return known ?? this.#read(from, bytesMax, range, isScanned);
   }
 
-  *#read(from: number, bytesMax: number, range: StableRange): Steps<RecordPage | Failure> {
+  *#read(
+    from: number,
+    bytesMax: number,
+    range: StableRange,
+    isScanned: boolean,
+  ): Steps<RecordPage | Failure> {
     const supplies = this.#supplies;
     const partition = this.#partition;
     const skipsAborted = partition.rules.isReadCommitted;
     let failure = unreadable(ErrorCode.KAFKA_STORAGE_ERROR, from, 'check "pyralog health"');
     const bounds = { from, limit: range.to, bytesMax, skipsAborted };
     const page = yield* this.#scan.readWith(bounds, function* (outcome) {
-      const result = yield* pageOf(supplies, partition, outcome, from, range);
+      const result = yield* pageOf(supplies, partition, outcome, from, range, isScanned);
       if (result instanceof RecordPage) return result;
       failure = result;
       return null;

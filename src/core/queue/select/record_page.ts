@@ -104,6 +104,7 @@ export class RecordPage implements KeyPage {
       const { batch, stored } = value;
       const records = batch.subarray(batchHeaderBytes);
       const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
+      cursor.skipBelow(this.from);
       const base = batchBaseOffset(viewOf(batch), 0);
       const header = batch.slice(0, batchHeaderBytes);
       this.#current = { cursor, base, header, records, stored };
@@ -173,13 +174,17 @@ export class RecordPage implements KeyPage {
   }
 }
 
-/** Returns the records to deliver of a read from offset `from`. A page has at least one offset. */
+/**
+ * Returns the records to deliver of a read from offset `from`. A page has at least one offset. `isScanned`
+ * spares it the validation of every record, because a scan has passed the one at `from`.
+ */
 export function* pageOf(
   supplies: Supplies,
   { group, slot, owner }: SuppliedPartition,
   { status, records, nextOffset }: ReadOutcome,
   from: number,
   range: StableRange,
+  isScanned = false,
 ): Steps<RecordPage | Failure> {
   if (status !== "ok" || nextOffset <= from) {
     const code = status === "corrupt" ? ErrorCode.CORRUPT_MESSAGE : ErrorCode.KAFKA_STORAGE_ERROR;
@@ -212,7 +217,7 @@ export function* pageOf(
     }
     let at = Math.max(from, batchBaseOffset(view, 0));
     if (batchCodec(stored) === Codec.none) {
-      if (lastOffsetIn(stored) === null) return endAt(at);
+      if (!isScanned && lastOffsetIn(stored) === null) return endAt(at);
       if (isForOthers(stored)) ignore();
       else batches.push({ batch: stored, stored: null });
       continue;

@@ -86,7 +86,7 @@ export function rewindTo(state: StoredState, target: number): StoredState {
 }
 
 /** Lets the next leader of a tracked queue find the jobs that a reset to `target` skips before their scan. */
-export function markUnscanned(state: StoredState, target: number): StoredState {
+export function markUnscanned<S extends StoredState>(state: S, target: number): S {
   const { tracked } = state;
   const from = decidedEnd(state);
   if (!tracked || target <= from || tracked.skippedFrom >= 0) return state;
