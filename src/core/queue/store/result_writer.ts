@@ -22,6 +22,10 @@ interface Partition {
 
 /** Small results wait for others, until they take this much memory. */
 const heldBytesMin = 8 * 1024;
+/** In a busy queue, results of about this size wait for more others, because a save has little to carry for them. */
+const tinyBytesMax = 256;
+const tinyHeldBytesMin = 512 * 1024;
+const tinyIntervalMs = 1000;
 /** While the topic is unavailable, the queue delivers no jobs beyond this. */
 const delayedBytesMax = 1024 * 1024;
 const requestBytes = 1024 * 1024;
@@ -31,13 +35,15 @@ const retryMs = 1000;
 const lastingRetryMs = 30_000;
 
 export class ResultWriter {
-  /** When the next attempt is due, in monotonic ms. Infinity unless the last one has failed. */
+  /** When the next attempt is due, in monotonic ms. Infinity unless the last one has failed, or results wait. */
   retryAt = Infinity;
   readonly #host: ShareHost;
   readonly #partition: Partition;
   readonly #onWritten: (hasMoved: boolean) => void;
   #problem: ResultsProblem | null = null;
   #isWriting = false;
+  /** Monotonic ms. */
+  #startedAt = -Infinity;
 
   constructor(host: ShareHost, partition: Partition, onWritten: (hasMoved: boolean) => void) {
     this.#host = host;
@@ -52,9 +58,13 @@ export class ResultWriter {
     const isPossible = image.featureLevel >= release11Level;
     if (!isPossible || this.#problem?.isLasting) outcomes.resultFlow = "none";
     else outcomes.resultFlow = this.#problem === null ? "moving" : "delayed";
-    if (this.#isWriting || (this.retryAt < Infinity && now < this.retryAt)) return;
+    if (this.#isWriting || (this.#isBackingOff && now < this.retryAt)) return;
     this.retryAt = Infinity;
     if (!isPossible || (held.largeCount === 0 && held.bytes < heldBytesMin)) return;
+    const isTiny = held.largeCount === 0 && held.size <= tinyBytesMax * held.count;
+    const dueAt = isTiny && held.bytes < tinyHeldBytesMin ? this.#startedAt + tinyIntervalMs : now;
+    if (now < dueAt) return void (this.retryAt = dueAt);
+    this.#startedAt = now;
     this.#isWriting = true;
     run(this.#write(outcomes), (problem) => {
       this.#isWriting = false;
@@ -63,6 +73,10 @@ export class ResultWriter {
       this.#problem = problem;
       this.#onWritten(problem === null);
     });
+  }
+
+  get #isBackingOff(): boolean {
+    return this.#problem !== null && this.retryAt < Infinity;
   }
 
   #onFailure({ reason, isLasting }: ResultsProblem): void {

@@ -52,6 +52,10 @@ export class HeldResults {
     return this.size + overheadBytes * this.#all.size;
   }
 
+  get count(): number {
+    return this.#all.size;
+  }
+
   sizeIn(page: OutcomePage): number {
     return this.#byPage.get(page)?.size ?? 0;
   }
