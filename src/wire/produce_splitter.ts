@@ -146,7 +146,7 @@ export class ProduceSplitter {
     this.#take(left);
   }
 
-  /** No request of this size has tagged fields, so a long section counts as malformed. */
+  /** No request of this size has long tagged fields, so a long section counts as malformed. */
   *#skipTags(): Steps {
     if (!this.#isFlexible) return;
     yield* this.#need(fieldBytesMax);

@@ -278,7 +278,7 @@ export class ProducerSender {
         })),
       })),
       conditions: [],
-      trackedJobs: marked.flatMap(([, { callbacks }], entry) => trackedJobsOf(callbacks, entry)),
+      trackedJobs: trackedJobsOf(marked.map(([, { callbacks }]) => callbacks)),
     };
     const version = connection.versionOf(apis.Produce, 12);
     if (request.acks === 0)

@@ -10,14 +10,21 @@ export function forJobOf(group: string, onDelivery: Marked): OnDelivery {
   return onDelivery;
 }
 
-/** `entry` is the batch's index in its request. */
-export function trackedJobsOf(callbacks: readonly (Marked | null)[], entry: number) {
+/** A leader that reads a request in pieces takes a much longer field as malformed. */
+const fieldBytesMax = 24 * 1024;
+
+/** Takes the batches of a request in their order. If the field is full, the leader does not check the rest. */
+export function trackedJobsOf(batches: readonly (readonly (Marked | null)[])[]) {
   const ranges: { entry: number; groupId: string; from: number; to: number }[] = [];
-  for (let i = 0; i < callbacks.length; i += 1) {
-    const groupId = callbacks[i]?.trackedGroup;
-    const last = ranges.at(-1);
-    if (last?.to === i && last.groupId === groupId) last.to += 1;
-    else if (groupId !== undefined) ranges.push({ entry, groupId, from: i, to: i + 1 });
-  }
+  let room = fieldBytesMax;
+  for (const [entry, callbacks] of batches.entries())
+    for (let i = 0; i < callbacks.length; i += 1) {
+      const groupId = callbacks[i]?.trackedGroup;
+      if (groupId === undefined) continue;
+      const last = ranges.at(-1);
+      if (last?.entry === entry && last.to === i && last.groupId === groupId) last.to += 1;
+      else if ((room -= 16 + Buffer.byteLength(groupId)) < 0) return ranges;
+      else ranges.push({ entry, groupId, from: i, to: i + 1 });
+    }
   return ranges;
 }
