@@ -276,7 +276,7 @@ function admit(queue: Queue, { id, ifExists }: Job): boolean {
   const last = existing.at(-1);
   if (ifExists === undefined || last === undefined) return true;
   if (ifExists !== "replace")
-    return last.isReplayed || (ifExists === "rerun" && last.state === "running");
+    return last.isReplayed || last.isReplaced || (ifExists === "rerun" && last.state === "running");
   for (const row of existing) {
     row.isReplaced = true;
     if (isQueued(row)) end(queue, row, "canceled");

@@ -215,6 +215,18 @@ test("job order: a job that was replaced while it ran is not retried, also by th
   expect(worker.take()).toBe("1-1");
 });
 
+test("job order: a replaced job whose replacement was canceled is no reason to drop another", () => {
+  const cluster = startTracked(slow);
+  send(cluster, { id: "a" });
+  const worker = new Worker(cluster, "1");
+  expect(worker.take()).toBe("0-0");
+  send(cluster, { id: "a", ifExists: "replace" });
+  expect(alterJobs(cluster, "cancel", { ids: [bytesOf("a")] }).counts).toEqual([1]);
+  send(cluster, { id: "a", ifExists: "skip" }, { id: "a", ifExists: "skip" });
+  expect(confirmJobs(cluster, 2, 3).duplicates).toEqual([0, 1]);
+  expect([worker.settle(0, 0, "release"), worker.take()]).toEqual([ErrorCode.NONE, "2-2"]);
+});
+
 test.each(["before", "after"])(
   "job order: the queue stays postponed by a job that is replaced %s it postpones",
   (when) => {

@@ -92,7 +92,8 @@ function admit(row: Row, { name, ifExists }: Job): Row | null {
     return { ...rest, jobs: [...rest.jobs.map((each) => ({ ...each, isReplaced: true })), job] };
   }
   const isLastRunning = row.holder !== null && row.jobs.length === 1;
-  const isKept = row.jobs.length === 0 || (ifExists === "rerun" && isLastRunning);
+  const isFree = row.jobs.length === 0 || row.jobs.at(-1)?.isReplaced === true;
+  const isKept = isFree || (ifExists === "rerun" && isLastRunning);
   return isKept ? { ...row, jobs: [...row.jobs, job] } : null;
 }
 

@@ -407,7 +407,10 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     }
     const phase = table.phaseAt(last);
     const isOver = phase === Phase.archiving || (ifExists === "rerun" && phase === Phase.running);
-    return isOver || table.offsetAt(last) < this.#tracking.replayOffset;
+    const offset = table.offsetAt(last);
+    // A replaced job gets no retry, so it cannot stand in for the new one.
+    const isReplaced = this.#places.active.get(offset)?.isReplaced === true;
+    return isOver || isReplaced || offset < this.#tracking.replayOffset;
   }
 
   /** A running job is canceled once it would be retried (rule 7). */
