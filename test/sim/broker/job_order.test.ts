@@ -104,6 +104,24 @@ test("job order: a delayed job from before the upgrade counts for each ifExists"
   expect(states(cluster, ...ids)).toBe("-1:delayed -1:delayed 2:waiting");
 });
 
+test("job order: a cancel whose two requests straddle the finalization leaves an outcome", () => {
+  const cluster = startTracked();
+  const finalize = lowerLevel(cluster);
+  cluster.createTopic(delayTopic, 1);
+  cluster.tick(100, 50);
+  send(cluster, { id: "a" });
+  finishOne(cluster, 0);
+  for (const ms of [hour, null]) for (const id of ["a", "b", "c"]) delay(cluster, [{ id, ms }]);
+  finalize();
+  cluster.createTopic("other", 1);
+  cluster.tick(100, 50);
+  send(cluster, { id: "c" });
+  finishOne(cluster, 1);
+  const ids = ["a", "b", "c"].map(bytesOf);
+  alterJobs(cluster, "cancel", { ids, delayedIds: ids });
+  expect(states(cluster, "a", "b", "c")).toBe("-1:canceled -1:canceled 1:done");
+});
+
 test("job order: a job without ifExists and a schedule are not compared", () => {
   const cluster = start();
   delay(cluster, [

@@ -8,6 +8,7 @@ import { noTopicId } from "../../../base/ids.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { JobAction, JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { release11Level } from "../../../contracts/operations/features.ts";
+import type { TrackedJobs } from "../select/tracked_jobs.ts";
 import { clearJobs } from "./job_clearing.ts";
 import { cancelDelayed } from "./delayed_jobs.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";
@@ -27,8 +28,7 @@ export function* alterJobs(
   }
   const { ids, key, token, delayedFrom, delayedIds } = request;
   const { tracked, loaded } = opened;
-  // With a delay topic in the order, its leader has had these outcomes stored, and a newer one may follow them.
-  for (const id of tracked?.order.link ? [] : delayedIds) tracked?.markCanceled(id);
+  for (const id of delayedIds) if (tracked && lacksCancel(tracked, id)) tracked.markCanceled(id);
   if (delayedIds.length > 0) loaded.markChanged();
   const delayed =
     delayedFrom < 0
@@ -44,6 +44,16 @@ export function* alterJobs(
   if (isJobsError(altered)) return altered;
   const counts = altered.counts.map((count, i) => count + (delayed.counts[i] ?? 0));
   return { counts, nextOffset: altered.nextOffset, nextDelayedOffset };
+}
+
+/**
+ * With a delay topic in the order, its leader has had the outcome stored, and a newer one may follow it. But a
+ * client may have canceled the delayed job just before the order began.
+ */
+function lacksCancel(tracked: TrackedJobs, id: Uint8Array): boolean {
+  const { order, outcomes } = tracked;
+  const latest = order.link === null ? undefined : outcomes.latestOf(tracked.digestOf(id));
+  return latest === undefined || (latest.offset >= 0 && latest.offset < order.checksFrom);
 }
 
 /** What the attempts of one cancel request have canceled so far, by the index of the count in its response. */
