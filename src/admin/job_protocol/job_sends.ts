@@ -5,7 +5,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { type IfExists, JobHeader } from "../../contracts/log/jobs.ts";
 import { validateId } from "../delays.ts";
 import { checkResult } from "../endpoint.ts";
-import { type JobHost, lookUpDelayedJob, trackingRemedy } from "./jobs.ts";
+import { isRejectedByQueue, type JobHost, lookUpDelayedJob, trackingRemedy } from "./jobs.ts";
 import type { QueueId } from "../queues.ts";
 
 /** Each needs a tracked queue, except for the ID of a delayed job or a schedule. */
@@ -103,7 +103,7 @@ export function describeTracking(host: JobHost, { topic, group }: QueueId): Prom
     if (node.newestVersion("ConfirmJobs") < 0) return untracked;
     const response = await node.call("ConfirmJobs", { groupId: group, topic, offsets: [] });
     // The cluster's feature level is too low. A declaration with tracking would say so.
-    if (response.errorCode === ErrorCode.POLICY_VIOLATION) return untracked;
+    if (response.errorCode === ErrorCode.POLICY_VIOLATION && !isRejectedByQueue(node, response)) return untracked;
     return checkResult(node, response, `queue ${topic}`);
   });
 }

@@ -176,13 +176,22 @@ function describe(
 ): Promise<DescribeJobsResponse> {
   const defaults = { states: 0, limit: jobsPerRequestMax, includesRecords: true, ...noWait };
   const request = { ...selectAll(queue, partition), ...defaults, ...fields };
-  return host.atLeader({ topic: queue.topic, partition }, async (node) =>
-    checkResult(
-      node,
-      await requireJobs(node).call("DescribeJobs", request),
-      `queue ${queue.topic}`,
-    ),
-  );
+  return host.atLeader({ topic: queue.topic, partition }, async (node) => {
+    const response = await requireJobs(node).call("DescribeJobs", request);
+    const subject = `queue ${queue.topic}`;
+    if (!isRejectedByQueue(node, response)) return checkResult(node, response, subject);
+    const error = node.errorOf(response.errorCode, subject, response.errorMessage);
+    queueRejections.add(error);
+    throw error;
+  });
+}
+
+/** The errors for which `isRejectedByQueue` holds. Each host has its own class of errors. */
+const queueRejections = new WeakSet<Error>();
+
+/** The topic is a mirror, or the queue is full. An earlier release has this code for a low feature level too. */
+export function isRejectedByQueue(node: Endpoint, { errorCode }: { readonly errorCode: number }) {
+  return errorCode === ErrorCode.POLICY_VIOLATION && node.newestVersion("DescribeJobs") >= 1;
 }
 
 /** Returns null for an unknown job. A dropped duplicate counts as canceled. */
@@ -328,6 +337,8 @@ export async function lookUpJobs(
   const request = lookUpAtQueue(host, queue, ids, includesRecords, wait);
   // A delayed job has an ID without tracking too, and needs no permission on the group.
   const first = await request.catch((error: unknown) => ({ error, includesDelayed: false }));
+  if ("error" in first && first.error instanceof Error && queueRejections.has(first.error))
+    throw first.error;
   if (first.includesDelayed || !(await host.hasDelays(queue.topic)))
     return (await request).jobs.map((job) => ({ job }));
   const delayed = await Promise.all(ids.map((id) => lookUpDelayedJob(host, queue.topic, id)));

@@ -1,6 +1,7 @@
 // Only a job's first send sets its options, and a queue never accepts an ID that it ignores.
 
 import { expect, test } from "bun:test";
+import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import { holdsConfig } from "../../../src/contracts/operations/queue_holds.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { useNode } from "../defaults/node.ts";
@@ -119,4 +120,15 @@ test("job options: a tracked queue that has lost its hold still takes IDs", asyn
   await queue.send(0, { id: "a" });
   await node().client.admin.configure({ topic: queue.name }, { [holdsConfig]: null });
   expect(await queue.send(1, { id: "a" })).toMatchObject({ offset: 1, isDuplicate: true });
+});
+
+test("job options: on a standby, a send and a lookup say that the topic is a mirror", async () => {
+  const { client } = node();
+  const queue = client.queue<unknown>(node().newName());
+  const delayTopic = `__delayed.${queue.name}`;
+  const configs = { [mirrorSourceConfig]: "cluster/topic" };
+  await client.admin.createTopic({ name: queue.name, partitions: 1, configs });
+  await client.admin.createTopic({ name: delayTopic, configs });
+  for (const call of [() => queue.send(0, { id: "a" }), () => queue.lookUp({ id: "a" })])
+    expect(String(await rejectionOf(call()))).toContain("is a mirror");
 });
