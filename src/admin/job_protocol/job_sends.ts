@@ -103,7 +103,8 @@ export function describeTracking(host: JobHost, { topic, group }: QueueId): Prom
     if (node.newestVersion("ConfirmJobs") < 0) return untracked;
     const response = await node.call("ConfirmJobs", { groupId: group, topic, offsets: [] });
     // The cluster's feature level is too low. A declaration with tracking would say so.
-    if (response.errorCode === ErrorCode.POLICY_VIOLATION && !isRejectedByQueue(node, response)) return untracked;
+    if (response.errorCode === ErrorCode.POLICY_VIOLATION && !isRejectedByQueue(node, response))
+      return untracked;
     return checkResult(node, response, `queue ${topic}`);
   });
 }

@@ -184,7 +184,14 @@ class Produce {
     const isValid = (): boolean => writes.every((each) => each.scope.identity.isValid());
     const request = {
       api: "Produce",
-      body: { transactionalId: null, acks, timeoutMs: produceTimeoutMs, topics, conditions, trackedJobs: [] },
+      body: {
+        transactionalId: null,
+        acks,
+        timeoutMs: produceTimeoutMs,
+        topics,
+        conditions,
+        trackedJobs: [],
+      },
       caller: { ...scope.caller, identity: { ...scope.identity, isValid } },
       expectedEnd,
       atMostOnce: !isIdempotent || expectedEnd !== none,

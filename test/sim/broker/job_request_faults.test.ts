@@ -7,7 +7,7 @@ import { JobState } from "../../../src/contracts/log/jobs.ts";
 import { QueueConfig } from "../../../src/contracts/log/share.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
-import { alterJobs, bytesOf, describeJobs, listJobs, send, statesOf } from "./job_requests.ts";
+import { alterJobs, bytesOf, describeJobs, listJobs, send, startTracked, statesOf } from "./job_requests.ts";
 import { dropStates, useUpTick } from "./queue_fault_fixture.ts";
 import {
   ask,
@@ -92,7 +92,7 @@ test("job requests: a lookup makes a bounded number of reads, and ascending offs
 });
 
 test("job requests: a lookup of scattered jobs returns the record of each", () => {
-  const cluster = start("", { [QueueConfig.tracksJobs]: "true" });
+  const cluster = startTracked();
   for (let from = 0; from < 600; from += 100)
     send(cluster, ...Array.from({ length: 100 }, (_, i) => ({ id: `job-${from + i}` })));
   const ids = Array.from({ length: 64 }, (_, i) => bytesOf(`job-${(i * 277) % 600}`));

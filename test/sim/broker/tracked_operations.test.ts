@@ -3,7 +3,6 @@
 import { expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
-import { waitFor } from "../../../src/base/steps.ts";
 import { AcknowledgeType, QueueConfig } from "../../../src/contracts/log/share.ts";
 import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import type { ScriptedCluster } from "../scripted.ts";
@@ -71,7 +70,9 @@ function trim(cluster: ScriptedCluster, offset: number): void {
 /** As if the queue had failed to load before the trim. */
 function trimUnseen(cluster: ScriptedCluster, offset: number): void {
   const { jobs } = leaderOf(cluster, "t").node.broker.shares;
-  spyOn(jobs, "index").mockImplementation(() => waitFor((done) => done()));
+  spyOn(jobs, "index").mockImplementation(function* () {
+    yield (resume) => resume();
+  });
   trim(cluster, offset);
 }
 
