@@ -82,6 +82,20 @@ test("results: a small one commits with its accept, and moves later with others"
   expect(textOf(listJobs(cluster, { states: JobState.done })[20]?.result)).toBe(resultOf(20, 1000));
 });
 
+test("results: tiny ones of a busy queue share appends, and the last ones move when it is idle", () => {
+  const cluster = startTracked();
+  finish(cluster, range(0, 50), 100);
+  cluster.tick(3000, 50);
+  const slot = brokerOf(cluster).image.topicByName(results)?.slotOf(0);
+  const movedCount = () => slot && brokerOf(cluster).partitions.highWatermarkOf(slot);
+  finish(cluster, range(50, 50), 100);
+  finish(cluster, range(100, 50), 100);
+  expect<unknown>(movedCount()).toBe(100);
+  cluster.tick(1200, 50);
+  expect<unknown>(movedCount()).toBe(150);
+  expectResults(cluster, [0, 99, 149], 100);
+});
+
 test.each(["t", results])(
   "results: large ones bypass the coordinator, and survive the leader of %s",
   (topic) => {
