@@ -7,7 +7,15 @@ import { JobState } from "../../../src/contracts/log/jobs.ts";
 import { QueueConfig } from "../../../src/contracts/log/share.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
-import { alterJobs, bytesOf, describeJobs, listJobs, send, startTracked, statesOf } from "./job_requests.ts";
+import {
+  alterJobs,
+  bytesOf,
+  describeJobs,
+  listJobs,
+  send,
+  startTracked,
+  statesOf,
+} from "./job_requests.ts";
 import { dropStates, useUpTick } from "./queue_fault_fixture.ts";
 import {
   ask,

@@ -108,7 +108,7 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-replay-drops-new-job",
     description: "a job that runs again after a reset is a reason to drop a new one (rule 8)",
-    edits: [[selector, "table.offsetAt(last) < this.#tracking.replayOffset", "false"]],
+    edits: [[selector, "offset < this.#tracking.replayOffset", "false"]],
     violation: /J10/,
     overrides: calm,
   },
