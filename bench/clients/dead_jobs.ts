@@ -48,7 +48,7 @@ try {
   const queue = client.queue(name);
   const url = `${baseOf(server)}/v1/groups/${name}/jobs?state=dead&order=newest&limit=${pageJobs}`;
   await measure(server, `the newest ${pageJobs} of ${jobs}, over HTTP`, requests, async () => {
-    const { items } = (await (await fetch(url)).json()) as { items: unknown[] };
+    const { items } = (await (await fetch(url)).json()) as { items: unknown[] }; // proof: the route's schema
     if (items.length !== Math.min(pageJobs, jobs)) throw new Error("the page is short");
   });
   await measure(server, `the newest ${pageJobs} of ${jobs}, in TypeScript`, requests, async () => {

@@ -84,7 +84,9 @@ import { listSchedules } from "./api/1053_list_schedules.ts";
 import { describeJobs } from "./api/1070_describe_jobs.ts";
 import { alterJobs } from "./api/1071_alter_jobs.ts";
 import { describeErasures } from "./api/1080_describe_erasures.ts";
-import { deadJobHandlers } from "./api/dead_jobs.ts";
+import { describeDeadJobs } from "./api/1073_describe_dead_jobs.ts";
+import { alterDeadJobs } from "./api/1074_alter_dead_jobs.ts";
+import { countDeadJobs } from "./api/1075_count_dead_jobs.ts";
 import { confirmJobs } from "./api/1072_confirm_jobs.ts";
 import { listDelayed } from "./api/1054_list_delayed.ts";
 import { cancelDelayedByKey } from "./api/1055_cancel_delayed_by_key.ts";
@@ -197,7 +199,9 @@ export const handlers: readonly ApiHandler[] = [
   describeJobs,
   alterJobs,
   confirmJobs,
-  ...deadJobHandlers,
+  describeDeadJobs,
+  alterDeadJobs,
+  countDeadJobs,
   describeErasures,
 ];
 

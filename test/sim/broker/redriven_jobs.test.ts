@@ -55,7 +55,10 @@ function compress(batch: Uint8Array): Uint8Array {
 }
 
 /** Gives each job the outcome that `typeOf` selects, and returns their offsets. */
-function drain(cluster: ScriptedCluster, typeOf = (_: number): "accept" | "reject" => "accept") {
+function drain(
+  cluster: ScriptedCluster,
+  typeOf: (offset: number) => "accept" | "reject" = () => "accept",
+) {
   const worker = new Worker(cluster, "drain");
   const offsets: number[] = [];
   for (let emptyCount = 0; emptyCount < 4;) {
@@ -123,6 +126,20 @@ test("redrive: a copy replaces the outcome of its own job, and of no newer one",
   cluster.tick(100, 50);
   expect([drain(cluster).length, offsets()]).toEqual([9, [5, 2, 7]]);
 });
+
+test.each([false, true])(
+  "redrive: of two dead jobs of an ID, the newer gives its outcome (load: %p)",
+  (loads) => {
+    const cluster = startTracked();
+    send(cluster, { id: "a" }, { id: "a" });
+    drain(cluster, () => "reject");
+    redrive(cluster, 0, "a");
+    redrive(cluster, 1, "a");
+    if (loads) reload(cluster);
+    expect(drain(cluster)).toEqual([2, 3]);
+    expect(lookUp(cluster, "a")).toMatchObject([{ offset: 3 }]);
+  },
+);
 
 test.each(kinds)("errors: a due job keeps its error through a load (%s)", (_, configs) => {
   const cluster = startTracked(configs);

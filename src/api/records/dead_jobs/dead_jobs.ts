@@ -5,8 +5,8 @@
 // The list, the count and both actions use only these two sources, so they agree.
 
 import { ErrorCode } from "../../../base/error_code.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { blankResponses, type DeadJobsApi } from "../../../contracts/operations/dead_jobs.ts";
-import type { ReceivedCall } from "../../../server/host/host.ts";
 import { stackOf } from "../../../text/abbreviate.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
@@ -25,7 +25,7 @@ const handlers = {
 export async function serveDeadJobs(
   gateway: Gateway,
   api: DeadJobsApi,
-  call: ReceivedCall,
+  call: Caller & { readonly identity?: Session["identity"] | null | undefined },
   request: unknown,
 ): Promise<object> {
   const session = new Session(gateway, call, call.identity ?? undefined);

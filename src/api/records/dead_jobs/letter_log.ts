@@ -108,7 +108,10 @@ export class LetterLog {
   }
 
   /** Reads a range in the order of its offsets. A page can be empty. */
-  async *read(range: OffsetRange, options: ReadOptions = {}): AsyncGenerator<LetterPage> {
+  async *read(
+    range: OffsetRange,
+    options: ReadOptions = {},
+  ): AsyncGenerator<LetterPage, void, void> {
     const { partition, end } = range;
     const { key, waitMs = pageWaitMs } = options;
     const index = partitionIndex(partition);
@@ -117,7 +120,10 @@ export class LetterLog {
     try {
       for (let at = range.start; at < end;) {
         const first = this.pendingIn({ partition, start: at, end })[0]?.start;
-        if (first === undefined) return yield { letters: [], next: end };
+        if (first === undefined) {
+          yield { letters: [], next: end };
+          return;
+        }
         if (poll === undefined || first - at >= skippedMin) {
           poll?.stop();
           at = first;

@@ -1,6 +1,5 @@
-// DescribeDeadJobs (1073), AlterDeadJobs (1074) and CountDeadJobs (1075), v0, Pyralog extensions. Each reads
-// or writes the partitions of several leaders, as a client would, so the node's API layer serves it once
-// the request is authorized (ADR 435).
+// What the APIs about dead jobs have in common. Each reads or writes the partitions of several leaders, as a
+// client would, so the node's API layer serves it once the request is authorized (ADR 435).
 //
 // Errors: COORDINATOR_NOT_AVAILABLE while the node starts, and those of api/records/dead_jobs.
 
@@ -10,7 +9,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { blankResponses, type DeadJobsApi } from "../../../contracts/operations/dead_jobs.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
-function handlerOf(api: DeadJobsApi) {
+export function delegateHandler(api: DeadJobsApi) {
   return defineHandler(api, (broker: Broker, call: Call<Partial<AlterDeadJobsRequest>, object>) => {
     const { key } = call.request;
     // The key is a view of the connection's buffer.
@@ -19,9 +18,3 @@ function handlerOf(api: DeadJobsApi) {
     broker.reply(call, { ...blankResponses[api], errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE });
   });
 }
-
-export const deadJobHandlers = [
-  handlerOf("DescribeDeadJobs"),
-  handlerOf("AlterDeadJobs"),
-  handlerOf("CountDeadJobs"),
-];

@@ -19,12 +19,14 @@ interface Queue {
 }
 
 const droppedStates = JobState.canceled | JobState.duplicate;
+/** The next job of an ID follows at most one that is archiving and one that is ending. An ID can have thousands. */
+const frontRows = 3;
 
 export class JobEndings {
   readonly outcomes: Outcomes;
   readonly dropped: DroppedJobs;
   readonly #queue: Queue;
-  /** By the offset of a copy whose source is unfinished too, as after a reset: the offset of that source. */
+  /** By the offset of a copy that waits for an earlier job of its ID: the offset of its source. */
   readonly #sources = new Map<number, number>();
 
   /** The queue has decided on the jobs below `end`. */
@@ -49,42 +51,68 @@ export class JobEndings {
   add(...outcome: Parameters<Outcomes["add"]>): void {
     const queue = this.#queue;
     const [offset, job, state] = outcome;
-    // An outcome that the copy has not replaced in `onQueued` is that of a newer job (rule 12).
-    const isHidden = "isRedriven" in job && job.isRedriven === true && this.#hasOutcome(job);
+    const isHidden =
+      "isRedriven" in job && job.isRedriven === true && this.#isOutdated(offset, job);
     if (isHidden) outcome[1] = noId;
     this.outcomes.add(...outcome);
     if (offset !== none && state & droppedStates)
       this.dropped.add(offset, queue.isMemoryShort(), queue.replayedFrom());
     this.#sources.delete(offset);
     const table = queue.table();
-    const last = isHidden ? none : table.lastOf(job);
+    const last = table.lastOf(job);
     if (last === none || table.offsetAt(last) <= offset) return;
-    const rows = table.optionsAt(last).isRedriven === true ? table.allOf(job) : [last];
+    const rows = table.optionsAt(last).isRedriven === true ? table.allOf(job, frontRows) : [last];
     const waiting = rows.filter(
       (row) => table.offsetAt(row) > offset && table.phaseAt(row) === Phase.waiting,
     );
-    if (waiting.some((row) => this.#sources.get(table.offsetAt(row)) === offset))
-      this.#addProvisional(job);
-    else if (waiting.some((row) => table.optionsAt(row).isRedriven !== true))
-      this.#hideOutcome(job);
+    const [next] = waiting.map((row) => table.offsetAt(row));
+    if (waiting.some((row) => table.optionsAt(row).isRedriven !== true)) this.#hideOutcome(job);
+    else if (next !== undefined && this.#isNext(next, job, offset)) this.#promote(next, job);
   }
 
   /**
-   * Call it for each job that the scan adds to the table. A copy replaces only the outcome of its `source`,
-   * which is the offset of the record that has died, or its own outcome from before a reset.
+   * Call it for each job that the scan adds to the table. `source` is for a copy: the offset of the record
+   * that has died, or `none`.
    */
   onQueued(offset: number, job: JobOptions, source: number): void {
     if (job.isRedriven !== true) return this.#hideOutcome(job);
-    const latest = this.#hasOutcome(job) ? this.outcomes.latestOf(job)?.offset : undefined;
-    if (latest === offset || (latest === source && source !== none)) this.#addProvisional(job);
-    if (source !== none && this.#queue.table().find(source) !== none)
-      this.#sources.set(offset, source);
+    if (source !== none) this.#sources.set(offset, source);
+    if (this.#isNext(offset, job)) this.#promote(offset, job);
   }
 
-  /** Whether the ID has an outcome that is not provisional. */
-  #hasOutcome(job: IdDigest): boolean {
+  /**
+   * For a copy that has become the next job of its ID. Its source is forgotten once it starts, so it takes
+   * its own job's outcome away now. It must not do that earlier (rule 12):
+   *
+   * 1. The jobs A and then B of one ID die, and a redrive appends their copies.
+   * 2. The copy of A finishes. Only B's outcome tells it that a newer job exists.
+   */
+  #promote(offset: number, job: IdDigest): void {
+    if (this.#hasOwnOutcome(offset, job)) this.#addProvisional(job);
+    this.#sources.delete(offset);
+  }
+
+  /** Whether the ID's outcome is that of the copy's source, or of the copy itself before a reset. */
+  #hasOwnOutcome(offset: number, job: IdDigest): boolean {
+    const latest = this.outcomes.latestOf(job)?.offset ?? none;
+    return latest === offset || latest === this.#sources.get(offset);
+  }
+
+  /** Whether the ID's outcome belongs to another job than the copy's. A provisional one is the next job's. */
+  #isOutdated(offset: number, job: IdDigest): boolean {
     const latest = this.outcomes.latestOf(job);
-    return latest !== undefined && (latest.offset !== none || latest.state !== JobState.removed);
+    if (latest === undefined || this.#hasOwnOutcome(offset, job)) return false;
+    const isProvisional = latest.offset === none && latest.state === JobState.removed;
+    return !(isProvisional && this.#isNext(offset, job));
+  }
+
+  /** Whether all earlier jobs of the ID have their outcomes. The one at `ended` still has its row. */
+  #isNext(offset: number, job: IdDigest, ended = none): boolean {
+    const table = this.#queue.table();
+    return table.allOf(job, frontRows).every((row) => {
+      const at = table.offsetAt(row);
+      return at >= offset || at === ended || table.phaseAt(row) === Phase.archiving;
+    });
   }
 
   /**
