@@ -248,7 +248,8 @@ export class Subscription {
     const state = this.#state;
     const isJoining = this.#isJoining;
     // Only the leader knows whether the key has been erased since the shared reader got its records.
-    if (state.kind === "behind" && this.#key !== null && this.#topic.configs.isErasable) return null;
+    if (state.kind === "behind" && this.#key !== null && this.#topic.configs.isErasable)
+      return null;
     // Only a fetch can tell whether a position beyond the shared reader exists, or what replaces a
     // deleted one.
     if (!isJoining && !(state.kind === "shared" && state.reader === reader))
