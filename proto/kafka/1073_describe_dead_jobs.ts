@@ -17,7 +17,7 @@ import {
 const position = { partition: int32, offset: int64 };
 
 /** The offsets [start, end) of partitions of the dead-letter topic, with one entry for each. */
-export const letterRanges = array({ partition: int32, start: int64, end: int64 });
+const letterRanges = array({ partition: int32, start: int64, end: int64 });
 
 /** A request sets at most one of the first four fields. Without any, it is about all dead jobs. */
 export const deadJobSelection = {

@@ -55,10 +55,11 @@ async function decodeOrSkip(codec: ValueCodec, record: StoredJob["record"]): Pro
 }
 
 export async function statusOf<T, Result>(
-  { key, record, progress, result, latestRun, droppedResultBytes: _, ...facts }: StoredJob,
+  job: StoredJob,
   valueCodec: ValueCodec,
   resultCodec: ValueCodec | null,
 ): Promise<JobStatus<T, Result>> {
+  const { key, record, progress, result, latestRun, droppedResultBytes: _, ...facts } = job;
   const recordOf = (value: Uint8Array | null) => value && { value, headers: [] };
   const decode = async (of: Pick<StoredJob, "progress" | "result">) => ({
     progress: await decodeOrSkip(json, recordOf(of.progress)),

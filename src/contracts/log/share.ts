@@ -202,7 +202,7 @@ export interface HeldDeleted {
   readonly retried: number;
 }
 
-export const noneHeld: HeldDeleted = { count: 0, retried: 0 };
+const noneHeld: HeldDeleted = { count: 0, retried: 0 };
 
 /** See DescribeShareProgress for the counts. `end` is the high watermark, or -1 if it is unknown. */
 export function countRecords(

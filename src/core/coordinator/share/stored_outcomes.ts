@@ -49,7 +49,7 @@ export class StoredOutcomes {
     if (id >= 0 || (page === undefined && this.#queues.size === 0)) return;
     const name = `${topicId}/${partition}/${group}`;
     const key = { group, topicId, partition };
-    const queue = this.#queues.get(name) ?? { key, pages: new Map(), bytes: 0 };
+    const queue: Queue = this.#queues.get(name) ?? { key, pages: new Map(), bytes: 0 };
     const growth = bytesOf(page) - bytesOf(queue.pages.get(id));
     queue.bytes += growth;
     this.bytes += growth;
