@@ -2,6 +2,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { offset } from "../../../src/base/ids.ts";
+import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { baseOffsets, fetchPartition, listOffset, expire } from "./data_requests.ts";
 import { commit, committedOffset, shardSlot, startCoordinator } from "./group_requests.ts";
 import { slot, fastCleaner, never, largeValue, Table, filesOf } from "./compaction_fixture.ts";
@@ -22,6 +23,18 @@ describe("compaction: clients", () => {
     table.write("c=1");
     table.wait();
     expect(fetchAll()).toEqual([[1], [1], [4], [4]]);
+  });
+
+  test("the copy of a dead job leaves its original, and a newer value removes both", () => {
+    const table = new Table();
+    table.write("a=1 b=1");
+    table.write("a=1", table.cluster.wall, { attributes: Attribute.redriven });
+    table.write("b=2");
+    table.wait();
+    expect(table.read()).toBe("0:a 2:a 3:b");
+    table.write("a=2");
+    table.wait();
+    expect(table.read()).toBe("3:b 4:a");
   });
 
   test("a tombstone before the last record expires on an idle partition", () => {

@@ -32,6 +32,7 @@ import {
   replaceRecords,
 } from "../../../wire/batch.ts";
 import { isErasureBatch } from "../../../wire/erasure_markers.ts";
+import { isRedrivenBatch } from "../../../wire/redriven_jobs.ts";
 import {
   compressRecords,
   decompressRecords,
@@ -111,6 +112,8 @@ export class RecordFilter {
     if (this.#options.mapsMarkersOnly === true && !isErasureBatch(header, 0)) return "mapped";
     if (isControl(header)) this.#addTombstones(base, base);
     if (isControl(header) || this.#isAborted(header)) return "mapped";
+    // Consumer groups and other queues pass over the copy of a dead job, so they need its original (ADR 437).
+    if (isRedrivenBatch(header, 0)) return "mapped";
     const records = decompressRecords(batch, this.#recordsBytesMax);
     if (typeof records === "string") return "unreadable";
     const { mapFrom, recordsMax, mapBytesMax } = this.#options;
