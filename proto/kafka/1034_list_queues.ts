@@ -77,6 +77,8 @@ export const ListQueues = api("ListQueues", {
         deathCount: int64.tag(4),
         /** "no-worker", "failing", or empty. */
         standstill: string.tag(5),
+        /** A request of an HTTP worker waits for a job at this moment. */
+        isPolled: bool.tag(6),
         /** The groups that hold the topic, including those that the caller may not describe. */
         holdCount: int32.tag(20),
       }),

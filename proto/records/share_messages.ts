@@ -96,6 +96,8 @@ export const shareTables = {
       heldRetried: int32.tag(4),
       /** -1 if there is no such job, or the lookup is slow or has failed. */
       ageMs: int64.default(-1).tag(5),
+      /** A request of an HTTP worker waits for a job. */
+      isPolled: bool.tag(6),
     }),
   }),
   /** To the leader of the dead-letter partition in the envelope. */

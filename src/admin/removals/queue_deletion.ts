@@ -81,7 +81,7 @@ export async function deleteQueue(
   const lost = { ...counts, ...(deletesTopic ? {} : noDelays), dead: losesDead ? dead : 0 };
   const kept = { ...noJobs, ...(deletesTopic ? {} : delays), dead: losesDead ? 0 : dead };
   const removal = { ...id, lost, kept, deletedTopics, keptTopics, otherQueueCount };
-  const hasWorkers = (listed?.memberCount ?? 0) > 0 || counts.running !== 0;
+  const hasWorkers = (listed?.memberCount ?? 0) > 0 || survey.isPolled || counts.running !== 0;
   const summary = describeQueueDeletion({ ...removal, keepsGroup: hasOtherTopics, hasWorkers });
   if (dryRun) return { ...removal, summary };
 
@@ -155,10 +155,13 @@ function denial(host: RemovalHost, type: "topic" | "group", name: string): Error
   );
 }
 
-function requireStopped(host: RemovalHost, { group }: QueueId, { listed }: QueueSurvey): void {
+function requireStopped(host: RemovalHost, { group }: QueueId, survey: QueueSurvey): void {
+  const { listed, isPolled } = survey;
   if (listed === undefined) return;
-  if (listed.memberCount > 0) {
-    const message = `group ${group} has members; stop its workers before you delete the queue`;
+  // An HTTP worker is no member. Its next request would create the queue again, and repeat every finished job.
+  if (listed.memberCount > 0 || isPolled) {
+    const workers = listed.memberCount > 0 ? "members" : "an HTTP worker that waits for a job";
+    const message = `group ${group} has ${workers}; stop its workers before you delete the queue`;
     throw host.errorOf(ErrorCode.NON_EMPTY_GROUP, `group ${group}`, message);
   }
   checkNoJobRuns(host, group, listed.partitions);

@@ -65,6 +65,7 @@ export async function surveyQueue(host: RemovalHost, { topic, group }: QueueId) 
     listed,
     counts,
     isComplete,
+    isPolled: own?.isPolled ?? false,
     otherGroups,
     otherQueueCount: Math.max(otherGroups.length, otherHoldCount),
     hasOtherTopics: topicCount > Number(own !== undefined),

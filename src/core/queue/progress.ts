@@ -20,6 +20,7 @@ import { countdown, shareEnvelope } from "../coordinator/groups.ts";
 import type { ClusterImage, Topic } from "../metadata/metadata.ts";
 import { isOnline } from "../partition/partition.ts";
 import type { DeadLetters } from "./dead_letters.ts";
+import type { Waiters } from "./fetch/waiters.ts";
 import { resume } from "./leader_commands.ts";
 import type { OldestJobs } from "./oldest_jobs.ts";
 import type { JobLock } from "./select/selector.ts";
@@ -45,6 +46,8 @@ export interface PartitionProgress {
   readonly isFull: boolean;
   /** Of the oldest unfinished job, or -1. A survey finds it only on request. */
   readonly ageMs: number;
+  /** A request of an HTTP worker waits for a job. */
+  readonly isPolled: boolean;
 }
 
 type Stored = {
@@ -71,6 +74,7 @@ const unknown: Surveyed = {
   heldCount: 0,
   heldRetried: 0,
   ageMs: -1,
+  isPolled: false,
 };
 
 /** `locks` are those whose records the log has deleted. */
@@ -224,9 +228,9 @@ function survey(
         const { topicId, topic, partition, epoch, stateOf, logStart, gaps } = each;
         if (hasDeletedJobs(stateOf(), logStart)) resume(host, each.group, each.owner, each.slot);
         const found = withStoredLocks(host, each, surveyed[i] ?? unknown);
-        const { end, inFlight, deadLetterFailure, isFull, ageMs } = found;
+        const { end, inFlight, deadLetterFailure, isFull, ageMs, isPolled } = found;
         const held = { count: found.heldCount, retried: found.heldRetried };
-        const atLeader = { inFlight, deadLetterFailure, isFull, ageMs };
+        const atLeader = { inFlight, deadLetterFailure, isFull, ageMs, isPolled };
         const counts = { ...countRecords(stateOf(), logStart, end, gaps, held), ...atLeader };
         const own = results.getOrInsertComputed(each.group, () => []);
         own.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
@@ -290,12 +294,13 @@ interface Leader {
   readonly loaded: LoadedPartitions;
   readonly deadLetters: DeadLetters;
   readonly oldestJobs: OldestJobs;
+  readonly fetches: { readonly waiters: Waiters };
 }
 
 /** The leader's side of the survey. */
 export function onSurvey(
   { image, partitions }: ShareHost,
-  { loaded, deadLetters: { failures }, oldestJobs }: Leader,
+  { loaded, deadLetters: { failures }, oldestJobs, fetches }: Leader,
   from: NodeId,
   envelope: Slot,
   { group, request, partitions: requested }: ShareMessage<"share-survey">,
@@ -315,7 +320,8 @@ export function onSurvey(
       const end = partitions.highWatermarkOf(slot);
       const ageMs = oldestJobs.ageOf(positionOf(slot, i));
       const isUnloaded = !found?.state;
-      return { end, inFlight, deadLetterFailure, isFull, isUnloaded, ageMs, ...held };
+      const isPolled = found !== undefined && fetches.waiters.isPolled(found);
+      return { end, inFlight, deadLetterFailure, isFull, isUnloaded, ageMs, isPolled, ...held };
     });
     const response = { kind: "share-surveyed", request, partitions: surveyed } as const;
     partitions.peers.send(from, shareEnvelope(envelope, response));

@@ -145,6 +145,20 @@ test("delete: removes the group, its settings, its hold and its dead letters, an
   expect(await queue.declare()).toMatchObject({ attempts: 5, backoffMs: 1000 });
 });
 
+test("delete: fails while an HTTP worker waits for a job, which would repeat the finished ones", async () => {
+  const { queue, name, take, post } = await newQueue();
+  await queue.send(0);
+  await post("accept", { receipts: await take() });
+  const waiting = take();
+  await until("the worker's request", async () =>
+    (await queue.delete({ dryRun: true })).summary.some((each) => each.includes("its workers")),
+  );
+  expect(await rejectionOf(queue.delete())).toMatchObject({ codeName: "NON_EMPTY_GROUP" });
+  await queue.send(1);
+  await post("accept", { receipts: await waiting });
+  expect(await queue.delete()).toMatchObject({ lost: none, keptTopics: [name] });
+});
+
 test("delete: takes the topic only on request and from the only queue, also once the topic is gone", async () => {
   const { queue, name } = await newQueue({ trackJobs: true });
   const other = await newQueue({}, name, `${name}-other`);

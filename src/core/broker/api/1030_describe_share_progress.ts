@@ -66,6 +66,7 @@ export function visibleProgress(
           topicId: _id,
           leaderEpoch: _epoch,
           ageMs: _age,
+          isPolled: _polled,
           deadLetterFailure: failure,
           ...counts
         }) => ({

@@ -235,6 +235,7 @@ function describe(
     const hold = topic.holds.get(id) ?? "";
     const all = { ms: topic.retentionMs, bytes: topic.retentionBytes };
     const { ms, bytes } = hold === "" ? all : topic.unheldRetention;
+    const own = byTopic.get(topic.id) ?? [];
     return {
       name: topic.name,
       partitionCount: topic.slots.length,
@@ -244,7 +245,8 @@ function describe(
       retentionMs: topic.deletes ? Math.max(-1, ms) : -1,
       retentionBytes: topic.deletes ? Math.max(-1, bytes) : -1,
       hasDelays: image.topicByName(delayTopicOf(topic.name)) !== undefined,
-      ...observeQueue(broker, { shard, group: id, topic }, byTopic.get(topic.id) ?? []),
+      isPolled: own.some(({ isPolled }) => isPolled),
+      ...observeQueue(broker, { shard, group: id, topic }, own),
     };
   };
   return {

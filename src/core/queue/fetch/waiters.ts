@@ -54,6 +54,12 @@ export class Waiters {
     }
   }
 
+  /** Whether the request of an HTTP worker watches the partition. */
+  isPolled(loaded: LoadedPartition): boolean {
+    const jobs = this.#byPartition.get(loaded);
+    return jobs?.values().some(({ session }) => session.isTemporary) ?? false;
+  }
+
   /** Forgets a partition that was dropped, and returns its fetches. */
   drop(loaded: LoadedPartition): Iterable<PendingFetch> {
     const jobs = this.#byPartition.get(loaded) ?? [];
