@@ -15,12 +15,14 @@ import {
   batchProducerId,
 } from "../../wire/batch.ts";
 import { findRecord } from "../../wire/records.ts";
+import { isForOtherQueue, isRedrivenBatch } from "../../wire/redriven_jobs.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import type { Partitions } from "../partition/partition.ts";
 import type { ShareHost } from "./share_host.ts";
 
 /** The first unfinished offset of a queue's partition. */
 export interface Position {
+  readonly group: string;
   readonly slot: Slot;
   readonly from: number;
 }
@@ -49,8 +51,10 @@ export function isDelivered(
 
 export class OldestJobs {
   readonly #host: ShareHost;
-  /** Both by `#keyOf`. */
+  /** All by `#keyOf`. */
   readonly #timestamps = new Map<string, number>();
+  /** The end of the copies that redrives have appended for other queues, which can be thousands. */
+  readonly #copyEnds = new Map<string, number>();
   readonly #pending = new Set<string>();
   readonly #changed = new Signal();
 
@@ -66,6 +70,7 @@ export class OldestJobs {
   *lookUp(positions: readonly Position[]): Steps {
     const deadline = this.#host.now + waitMsMax;
     if (this.#timestamps.size > timestampsMax) this.#timestamps.clear();
+    if (this.#copyEnds.size > timestampsMax) this.#copyEnds.clear();
     const keys = positions.map((each) => this.#start(each));
     while (this.#host.now < deadline && keys.some((key) => this.#pending.has(key)))
       yield* this.#changed.wait();
@@ -78,16 +83,16 @@ export class OldestJobs {
   }
 
   /** A slot can be reused, and a new epoch can reuse offsets after an unclean election. */
-  #keyOf({ slot, from }: Position): string {
+  #keyOf({ group, slot, from }: Position): string {
     const { image } = this.#host;
-    return `${image.slotTopic(slot)?.id}/${slot}/${image.epochOf(slot)}/${from}`;
+    return `${image.slotTopic(slot)?.id}/${slot}/${image.epochOf(slot)}/${from}/${group}`;
   }
 
   #start(position: Position): string {
     const key = this.#keyOf(position);
     if (this.#timestamps.has(key) || this.#pending.has(key)) return key;
     this.#pending.add(key);
-    run(this.#find(position), (timestamp) => {
+    run(this.#find(position, key), (timestamp) => {
       this.#pending.delete(key);
       if (timestamp !== null) this.#timestamps.set(key, timestamp);
       if (this.#pending.size === 0) this.#changed.notify();
@@ -95,9 +100,9 @@ export class OldestJobs {
     return key;
   }
 
-  *#find({ slot, from }: Position): Steps<number | null> {
-    let at = from;
-    for (let skipped = 0; ; skipped += 1) {
+  *#find({ group, slot, from }: Position, key: string): Steps<number | null> {
+    let at = this.#copyEnds.get(key) ?? from;
+    for (let skipped = 0; ;) {
       const outcome = yield* waitFor<ReadOutcome | null>((done) => this.#read(slot, at, done));
       if (outcome?.status !== "ok" || outcome.records.byteLength === 0) return null;
       const { records } = outcome;
@@ -105,11 +110,14 @@ export class OldestJobs {
       const attributes = batchAttributes(view, 0);
       const end = batchEndOffset(view, 0);
       const batch = { attributes, producerId: batchProducerId(view, 0), end };
-      if (skipped >= skippedBatchesMax || isDelivered(this.#host.partitions, slot, batch)) {
+      const isPlain = batchCodec(records) === 0;
+      if (isPlain && isRedrivenBatch(view, 0) && isForOtherQueue(records, group))
+        this.#copyEnds.set(key, end);
+      else if (skipped >= skippedBatchesMax || isDelivered(this.#host.partitions, slot, batch)) {
         // The records of a batch are about equally old, so it is not worth decompressing one.
-        const found = batchCodec(records) === 0 ? findRecord(records, "timestamp", 0, at) : null;
+        const found = isPlain ? findRecord(records, "timestamp", 0, at) : null;
         return found === null || isRejected(found) ? batchMaxTimestamp(view, 0) : found.timestamp;
-      }
+      } else skipped += 1;
       at = end;
     }
   }

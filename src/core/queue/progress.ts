@@ -308,7 +308,10 @@ export function onSurvey(
   const slots = requested.map(({ topicId, partition }) =>
     image.topicById(topicId)?.slotOf(partition),
   );
-  const positionOf = (slot: Slot, i: number) => ({ slot, from: elementAt(requested, i).ageFrom });
+  const positionOf = (slot: Slot, i: number) => {
+    const named = elementAt(requested, i);
+    return { group: named.group || group, slot, from: named.ageFrom };
+  };
   const respond = (): void => {
     const surveyed = slots.map((slot, i) => {
       if (slot === undefined || !partitions.isOpen(slot)) return unknown;

@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { QueueConfig, ShareSessionEpoch } from "../../../src/contracts/log/share.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
+import { buildRedrivenBatch, redriveHeadersOf } from "../../../src/wire/redriven_jobs.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import { record } from "./data_requests.ts";
 import {
@@ -66,6 +67,21 @@ test("standstill: old jobs without a worker are reported, but not in a new or pa
   expect(problems(cluster)).toEqual([]);
   configure(cluster, { [QueueConfig.paused]: "false", [QueueConfig.unattendedMs]: "-1" });
   expect(problems(cluster)).toEqual([]);
+});
+
+test("standstill: the jobs that another queue has sent back need no worker, and hide no job", () => {
+  const cluster = start();
+  const redrive = (group: string): void => {
+    const timestamp = Math.floor(coordinatorOf(cluster).node.broker.wall);
+    const copy = { ...record("job"), timestamp, headers: redriveHeadersOf(group, null) };
+    enqueue(cluster, buildRedrivenBatch(copy, {}));
+  };
+  for (let i = 0; i < 20; i += 1) redrive("other");
+  pass(cluster);
+  expect([problems(cluster), listed(cluster)?.oldestJobAgeMs]).toEqual([[], -1]);
+  redrive("g");
+  pass(cluster);
+  expect(problems(cluster)).toEqual(["queue-no-worker"]);
 });
 
 test("standstill: an empty queue needs no worker, and a new job gives one time to start", () => {
