@@ -203,7 +203,7 @@ test("dead jobs: a list needs a worker's permissions, and the actions need more"
       expect(await errorOf(queue.deleteDead({ all: true }))).toContain("AUTHORIZATION_FAILED");
       await grant(needed[0], needed[1], needed[2]);
     }
-    expect(await errorOf(queue.redrive({ all: true }))).toContain("TOPIC_AUTHORIZATION_FAILED");
+    expect(await errorOf(queue.redrive({ all: true }))).toContain('Write Topic "jobs"');
     expect(await queue.deleteDead({ all: true })).toBe(3);
     await grant("Read", "Topic", "dlq.jobs", "Deny");
     expect(await errorOf(deadValues(queue))).toContain("TOPIC_AUTHORIZATION_FAILED");

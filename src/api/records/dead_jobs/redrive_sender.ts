@@ -153,6 +153,8 @@ async function prepare(
   const marker =
     record.key && (await findLastMarker(session, topic, record.key, from, "read_uncommitted"));
   if (marker !== null) return null;
+  // The append checks this too, but its error names neither the permission nor the topic.
+  session.authorize("Write", "Topic", topic.name);
   // A record can be older than the config that gives its key one partition.
   const partition = partitionOf(
     topic,
