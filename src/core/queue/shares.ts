@@ -131,8 +131,9 @@ export class Shares implements PartitionFeature {
   }
 
   /** The topics and partitions that the counts of a group cover, given its stored states. */
-  topicsOf(group: string, stored: Parameters<typeof queueTopicsOf>[2]) {
-    return queueTopicsOf(this.#host.image, group, stored, this.declarations.heldBy(group));
+  topicsOf(group: string, stored: Parameters<typeof queueTopicsOf>[2], isManaged: boolean) {
+    const held = isManaged ? this.declarations.heldBy(group) : null;
+    return queueTopicsOf(this.#host.image, group, stored, held);
   }
 
   /** Whether other jobs may wait for the outcomes of those that the group delivers from these partitions. */

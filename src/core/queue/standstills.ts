@@ -150,9 +150,10 @@ export class Standstills {
 
   *#queues(): Iterable<WatchedQueue> {
     const { groups, image } = this.#host;
-    const owned = groups.loadedShards.flatMap((shard) =>
-      Array.from(shard.shares.byId.keys(), (group) => ({ shard, group })),
-    );
+    const owned = [...this.#declarations.managedGroups()].flatMap((group) => {
+      const shard = groups.logOf(group)?.shard;
+      return shard?.shares.byId.has(group) ? { shard, group } : [];
+    });
     const holders = this.#declarations.holders();
     for (const { shard, group } of [...owned, ...findGroupless(this.#host, holders)]) {
       const states = shard?.shares.byId.get(group)?.partitions;

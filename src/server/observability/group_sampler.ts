@@ -129,11 +129,16 @@ export function committedOffsets(broker: Broker, memory?: MemoryPlan) {
 
 /** Returns the topics of the share groups, with the partitions that the list of queues counts. */
 export function sampleQueues(broker: Broker) {
-  const { shares } = broker;
+  const { shares, groups } = broker;
+  const managed = new Set(
+    Array.from(shares.declarations.managedGroups(), (id) =>
+      groups.logOf(id)?.shard?.shares.byId.get(id),
+    ),
+  );
   const series = selectSeries(
     broker,
     (shard) => shard.shares.byId.values(),
-    ({ id, partitions }) => shares.topicsOf(id, partitions),
+    (group) => shares.topicsOf(group.id, group.partitions, managed.has(group)),
   );
   return series.map(({ group, topic, partitions }) => {
     const states = [...partitions.states()].flatMap(([partition, state]) => {

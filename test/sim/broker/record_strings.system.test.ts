@@ -37,6 +37,7 @@ const ordinary = {
   regex: "t",
   metadata: "m",
   transactionalId: "tx",
+  failure: "e",
 };
 type Strings = typeof ordinary;
 
@@ -94,21 +95,26 @@ function joinShare(node: ScriptedNode, { groupId, memberId, rackId, topic }: Str
   ask(node, "ShareGroupHeartbeat", { groupId, memberId, rackId, subscribedTopicNames: [topic] });
 }
 
-/** Stores a backoff, and the lock that a leader hands over or that an ordered group always stores. */
-function holdJobs(node: ScriptedNode, { groupId, memberId }: Strings, orderBy: string): void {
+/**
+ * Stores a backoff, the error of a job that is due again, and the lock that a leader hands over or that an
+ * ordered group always stores.
+ */
+function holdJobs(node: ScriptedNode, strings: Strings, orderBy: string): void {
+  const { groupId, memberId, failure } = strings;
   const { cluster } = node;
   const topic = `jobs-${orderBy}`;
   const groupConfigs = [{ name: QueueConfig.order, value: orderBy }];
   if (ask(node, "DeclareQueue", { groupId, topic, groupConfigs, partitions: 1 }).errorCode !== 0)
     return;
-  begin(node, "Produce", 9, produceRequest(batchOf(["a", "b"]), { name: topic }))();
+  begin(node, "Produce", 9, produceRequest(batchOf(["a", "b", "c"]), { name: topic }))();
   const member = { groupId, memberId, shareSessionEpoch: ShareSessionEpoch.sessionless };
   const topicsOf = (acknowledgementBatches: object[]) => [
     { topicId: idOf(node, topic), partitions: [{ acknowledgementBatches }] },
   ];
-  ask(node, "ShareFetch", { ...member, maxRecords: 2, topics: topicsOf([]) });
+  ask(node, "ShareFetch", { ...member, maxRecords: 3, topics: topicsOf([]) });
   const acknowledgeTypes = [AcknowledgeType.release];
-  ask(node, "ShareAcknowledge", { ...member, topics: topicsOf([{ acknowledgeTypes }]) });
+  const due = { firstOffset: 1, lastOffset: 1, acknowledgeTypes, failure, delayMs: 0 };
+  ask(node, "ShareAcknowledge", { ...member, topics: topicsOf([{ acknowledgeTypes }, due]) });
   const { broker } = node.node;
   broker.begin(node);
   broker.shares.onLeadershipLost(slotOf(cluster, topic, 0), ErrorCode.NOT_LEADER_OR_FOLLOWER);

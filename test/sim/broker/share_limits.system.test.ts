@@ -189,7 +189,8 @@ test("share limits: the groups that loaded first do not take every in-flight ser
   const groupOf = (id: string, owner: string) =>
     [id, new Set([{ slot, owner, state: { inFlightCount: 1 } }])] as const;
   const flood = Array.from({ length: topicMetricsMax }, (_, i) => groupOf(`${i}`, "User:a"));
-  const shares = { loaded: { byGroup: new Map([...flood, groupOf("late", "User:b")]) } };
+  const loaded = { byGroup: new Map([...flood, groupOf("late", "User:b")]) };
+  const shares = { loaded, declarations: broker.shares.declarations };
   const metrics = shareMetrics({
     broker: { image: broker.image, groups: broker.groups, shares },
   } as never);

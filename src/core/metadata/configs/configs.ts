@@ -504,6 +504,11 @@ export class Configs {
     return this.#dynamic.get(resource)?.get(name) ?? noValues;
   }
 
+  *declaredGroups(): Iterable<string> {
+    for (const [group, overrides] of this.#dynamic.get(ConfigResource.group) ?? [])
+      if (this.shareRulesOf(overrides).isDeclared) yield group;
+  }
+
   /** Counts the resources of a type that have dynamic configs. */
   count(resource: number): number {
     return this.#dynamic.get(resource)?.size ?? 0;

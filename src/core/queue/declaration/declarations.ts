@@ -75,6 +75,14 @@ export class Declarations {
     return this.#heldByGroup.keys();
   }
 
+  /**
+   * The groups that are declared or have a hold. A pass over all queues starts from these, because any client
+   * can create groups whose IDs are slow to look up.
+   */
+  managedGroups(): ReadonlySet<string> {
+    return new Set([...this.holders(), ...this.#host.image.configs.declaredGroups()]);
+  }
+
   get #heldByGroup(): ReadonlyMap<string, readonly { readonly name: string }[]> {
     const { image } = this.#host;
     if (this.#held.index !== image.index) {
