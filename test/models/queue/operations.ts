@@ -131,13 +131,25 @@ async function offsetsOf(system: System, topic: model.Topic, lastCount: number) 
   }));
 }
 
+/** These fields of a queue depend on the time, on its workers, or on whether its topic is a mirror. */
+const localFields = {
+  status: null,
+  problem: null,
+  remedy: null,
+  members: null,
+  hasHttpWorker: null,
+  workerIdleMs: null,
+  oldestJobAgeMs: null,
+  delayed: null,
+};
+
 /** A mirror copies the settings and the jobs of a queue after its records. */
 const isCopied: IsCopied = async (standby, source) => {
   const stateOf = async ({ client }: Node) => {
     const { queues } = await client.admin.queues.list();
     const lags = await Promise.all(queues.map(({ group }) => client.admin.groups.lag(group)));
     return [
-      queues.map((queue) => ({ ...queue, delayed: 0, members: 0 })),
+      queues.map((queue) => ({ ...queue, ...localFields })),
       lags.flat().map(({ lag }) => lag),
     ];
   };
