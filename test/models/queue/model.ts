@@ -221,7 +221,9 @@ export function validate(queue: Queue, job: Job, isDelayed: boolean): void {
   const { id, ifExists, priority, attempts, backoffMs } = job;
   const options = [isDelayed ? undefined : id, ifExists, priority, attempts, backoffMs];
   const isTracked = queue.isDeclared && queue.settings.trackJobs;
-  if (!isTracked && options.some((option) => option !== undefined)) throw new Rejection(/declare/);
+  // A topic that was created again can have too many partitions for the group's settings.
+  const advice = queue.settings.trackJobs ? /declare|one partition/ : /declare/;
+  if (!isTracked && options.some((option) => option !== undefined)) throw new Rejection(advice);
   if (priority !== undefined && queue.settings.orderBy === "key") throw new Rejection(/order/);
 }
 
@@ -308,6 +310,13 @@ export function startable(queue: Queue): Row[] {
   if (!trackJobs || orderBy === "key") return rows;
   const priority = Math.min(...rows.map(({ job }) => job.priority ?? 3));
   return rows.filter(({ job }) => (job.priority ?? 3) === priority);
+}
+
+/** Without tracking, a fetch puts the due jobs back in line, where one that has used no attempt is like a new one. */
+export function beginFetch({ settings, isPaused, rows }: Queue): void {
+  if (settings.trackJobs || isPaused) return;
+  for (const row of rows)
+    if (row.state === "retrying" && row.attempt === 0 && row.blocks === null) row.state = "waiting";
 }
 
 export function start(queue: Queue, row: Row): void {

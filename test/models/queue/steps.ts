@@ -144,6 +144,7 @@ export const passTime = fc.constant(
 
 /** The product chooses among the jobs that may start. */
 function startOneOf(queue: model.Queue, actual: unknown) {
+  model.beginFetch(queue);
   const rows = model.startable(queue);
   const deliveryOf = ({ job, attempt }: model.Row) => ({ value: job.value, attempt: attempt + 1 });
   const row = rows.find((each) => Bun.deepEquals(deliveryOf(each), actual)) ?? rows[0];
