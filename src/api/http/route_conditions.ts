@@ -51,6 +51,7 @@ const listedKinds = {
   "POST /v1/groups/:group/renew": "repeatable",
   "POST /v1/groups/:group/postpone": "repeatable",
   "POST /v1/queues/:topic/clear": "unrepeatable",
+  "POST /v1/queues/:topic/end-hold": "repeatable",
   "POST /v1/groups/:group/pause": "repeatable",
   "POST /v1/groups/:group/resume": "repeatable",
   "POST /v1/groups/:group/links": "repeatable",

@@ -101,7 +101,7 @@ export const routeRules = {
   // The requests of these two check the queue's group, before they change anything.
   "POST /v1/queues/:topic/clear": on("Topic", "Read"),
   "DELETE /v1/queues/:topic": on("Topic", "Describe"),
-  "DELETE /v1/queues/:topic/hold": on("Topic", "Describe", "AlterConfigs"),
+  "POST /v1/queues/:topic/end-hold": on("Topic", "Describe", "AlterConfigs"),
   "POST /v1/groups/:group/pause": on("Group", "Describe", "AlterConfigs"),
   "POST /v1/groups/:group/resume": on("Group", "Describe", "AlterConfigs"),
   // The handlers of these seven check the queue's topic.

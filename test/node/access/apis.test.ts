@@ -58,8 +58,10 @@ for (const [index, probe] of probes.entries()) {
         responses.push(await session.send(api, version, probe.request(resources, version)));
       return responses;
     };
+    const isRedrive = api === "AlterDeadJobs";
+    const further = isRedrive ? [allow("alice", ["Read", "Group"], `${name}.redrive`)] : [];
     const observe = async (acls: readonly Acl[]) => {
-      await setAcls(acls);
+      await setAcls([...acls, ...further]);
       const responses = await sendAll(alice);
       expect(responses).not.toContain(null);
       return responses.map((response) => accessOf(response, name));
@@ -74,8 +76,8 @@ for (const [index, probe] of probes.entries()) {
         allow("alice", ["All", need[1]], name),
         { ...allow("alice", need, name), permission: "Deny" },
       ];
-      // ClusterAction is an alternative for this API.
-      if (api === "WriteTxnMarkers") overruled.splice(-2, 1);
+      // ClusterAction is an alternative for the first API, and Delete for the second.
+      if (api === "WriteTxnMarkers" || api === "DescribeErasures") overruled.splice(-2, 1);
       const code =
         api === "Fetch" || api === "CreateTopics"
           ? denialCodes.Topic

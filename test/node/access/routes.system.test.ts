@@ -122,7 +122,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   // The topic has no queue.
   "POST /v1/queues/:topic/clear": { body: {}, status: 404 },
   "DELETE /v1/queues/:topic": { needs: [["DescribeConfigs", "Group"]], status: 404 },
-  "DELETE /v1/queues/:topic/hold": { status: 422 },
+  "POST /v1/queues/:topic/end-hold": { status: 422 },
   "POST /v1/groups/:group/pause": { status: 422 },
   "POST /v1/groups/:group/resume": { status: 422 },
   "POST /v1/groups/:group/jobs": { body: { value: 1 }, needs: [["Write", "Topic"]] },

@@ -7,7 +7,7 @@ import { changesOf } from "../../../src/server/access/audit_changes.ts";
 import type { ScriptedNode } from "../scripted.ts";
 import { commit, commitRequest, roundTrip, send, startCoordinator } from "./group_requests.ts";
 
-const partitions = [{ partitionIndex: 0, startOffset: 0, skipsAhead: false }];
+const partitions = [{ partitionIndex: 0, startOffset: 0, skipsAhead: false, runsCanceled: false }];
 const shareReset = { groupId: "s", topics: [{ topicName: "t", partitions }] };
 const { REQUEST_TIMED_OUT: timedOut, COORDINATOR_NOT_AVAILABLE: unavailable } = ErrorCode;
 

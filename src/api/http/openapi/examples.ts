@@ -48,6 +48,7 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   retryWaitingJobs: { topic: "orders" },
   redriveDeadLetters: { topics: ["orders"], maxRecords: 100 },
   deleteDeadJobs: { key: "customer-7" },
+  clearQueue: { delayed: true },
   createAcls: {
     acls: [
       { principal: "User:alice", operation: "Read", resourceType: "Topic", resourceName: "orders" },
@@ -121,7 +122,7 @@ const groups: readonly (readonly [path: RegExp, group: string])[] = [
 export function pathExampleOf(path: string, parameter: string): string | number | undefined {
   const group = parameter === "group" ? groups.find(([pattern]) => pattern.test(path)) : undefined;
   if (parameter === "id" && path.endsWith("/jobs/{id}")) return "report-7";
-  if (parameter === "topic" && path === "/v1/queues/{topic}") return "jobs";
+  if (parameter === "topic" && path.startsWith("/v1/queues/{topic}")) return "jobs";
   // Neither a topic that is ordered by key nor that of a tracked queue can get more partitions.
   if (parameter === "topic" && path === "/v1/topics/{topic}/partitions") return "dlq.jobs";
   return group?.[1] ?? pathExamples[parameter];

@@ -81,8 +81,8 @@ export function queueRemovalRoutes(gateway: Gateway) {
         response: { 200: removed, ...problems(404, 409, 504) },
       },
     )
-    .delete(
-      "/v1/queues/:topic/hold",
+    .post(
+      "/v1/queues/:topic/end-hold",
       async ({ session, params: { topic }, query, status }) => {
         await endHold(removalHostOf(session), { topic, group: query.group ?? topic });
         return status(204, undefined);
