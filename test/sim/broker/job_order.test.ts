@@ -25,7 +25,7 @@ import {
   startTracked,
   statesOf,
 } from "./job_requests.ts";
-import { ask, coordinatorOf, declare, Worker } from "./share_requests.ts";
+import { acquiredIn, ask, coordinatorOf, declare, Worker } from "./share_requests.ts";
 import { begin, leaderOf } from "./transaction_requests.ts";
 
 const delayTopic = "__delayed.t";
@@ -264,6 +264,22 @@ test.each(["before", "after"])(
     expect(worker.take()).toBe("1-1");
   },
 );
+
+test("job order: a retry of the group ends the postponement of a job that was replaced", () => {
+  const cluster = startTracked();
+  send(cluster, { id: "a" });
+  const worker = new Worker(cluster, "1");
+  expect(worker.take()).toBe("0-0");
+  const postponement = { delayMs: hour, postponeScope: PostponeScope.queue };
+  expect(settle(worker, 0, postponeType, postponement)).toBe(ErrorCode.NONE);
+  send(cluster, { id: "a", ifExists: "replace" });
+  expect([states(cluster, "a"), worker.take()]).toEqual(["1:waiting", ""]);
+  const waiting = worker.startFetch({ maxWaitMs: 30_000 });
+  const retried = ask(coordinatorOf(cluster), "RetryShareRecords", { groupId: "g", topic: null });
+  expect(retried).toMatchObject({ errorCode: ErrorCode.NONE, count: 0 });
+  cluster.tick(100, 50);
+  expect(acquiredIn(waiting())).toBe("1-1");
+});
 
 test("job order: health names the leader that the other one waits for, and nothing is lost", () => {
   const cluster = start({}, 3);

@@ -36,9 +36,12 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       return [...topics].flatMap(([id, partitions]) => {
         const topic = image.topicById(id);
         if (topic === undefined || (only ?? topic.name) !== topic.name) return [];
-        const slots = [...partitions].flatMap(([partition, state]) =>
-          countRecords(state, 0, -1).retried > 0 ? (topic.slotOf(partition) ?? []) : [],
-        );
+        const slots = [...partitions].flatMap(([partition, state]) => {
+          // A tracked queue stays postponed without a retrying job, if that job was replaced.
+          const mayBePostponed = Boolean(state.tracked) && !topic.isMirrored;
+          const mayWait = mayBePostponed || countRecords(state, 0, -1).retried > 0;
+          return mayWait ? (topic.slotOf(partition) ?? []) : [];
+        });
         return { name: topic.name, slots };
       });
     },
