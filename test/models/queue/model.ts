@@ -72,6 +72,8 @@ export interface DeadLetter {
   readonly hasJob: boolean;
   /** "orphaned" means that its topic was deleted, and "handled" that a redrive has examined it. */
   state: "pending" | "orphaned" | "handled" | "deleted";
+  /** An earlier cluster has handled it, so this one may not know the job's copy. */
+  isInherited?: true;
 }
 
 export interface Settings {
@@ -463,16 +465,23 @@ export function deleteDead(topic: Topic, queue: Queue, selection: DeadSelection)
 
 /**
  * Sends dead jobs back to their own queue, and returns their values. A record that has died twice is sent
- * once. The jobs of different keys may be sent in any order, so the caller gives the order.
+ * once, unless the cluster has forgotten its copy. The jobs of different keys may be sent in any order, so the
+ * caller gives the values that were sent, in their order.
  */
 export function redrive(topic: Topic, queue: Queue, selection: DeadSelection, order: number[]) {
   const own = topic.deadLetters.filter(({ group }) => group === queue.group);
   const jobs: Job[] = [];
+  const forgettable: Job[] = [];
   for (const letter of selectDead(topic, queue, selection)) {
     const { record, hasJob, state } = letter;
-    const isRepeat = own.some((each) => each.record === record && each.state === "handled");
-    if (hasJob && state === "pending" && !isRepeat) jobs.push(copyOf(record.job));
+    const earlier = own.filter((each) => each.record === record && each.state === "handled");
+    if (hasJob && state === "pending" && earlier.every(({ isInherited }) => isInherited))
+      (earlier.length === 0 ? jobs : forgettable).push(copyOf(record.job));
     letter.state = "handled";
+  }
+  for (const job of forgettable) {
+    const sentCount = order.filter((value) => value === job.value).length;
+    if (sentCount > jobs.filter(({ value }) => value === job.value).length) jobs.push(job);
   }
   jobs.sort((a, b) => order.indexOf(a.value) - order.indexOf(b.value));
   for (const job of jobs) append(topic, job, { onlyFor: queue.group });
@@ -591,6 +600,7 @@ export const keepsLocks = ({ settings }: Queue) =>
 /** After a failover, a recovery or a restore, the cluster cannot know which jobs have run since its copy. */
 export function takeOverCopy(topic: Topic): void {
   for (const queue of queuesOf(topic)) for (const row of queue.rows) row.isReplayed = true;
+  for (const letter of topic.deadLetters) if (letter.state === "handled") letter.isInherited = true;
 }
 
 /** Imports an export of the topic into newly declared queues. They run every job, also the finished ones. */
