@@ -59,7 +59,9 @@ test("metrics: one node reports a group's lag over the partitions of all leaders
     });
   await expectLag(`${9 + 6}`);
   await client.admin.deleteRecords("t", 0, 8);
-  await expectLag(`${2 + 6}`);
+  // Records that were deleted unread still count, as in the list of groups and in Kafka's tools.
+  await client.admin.groups.commit("g", [{ topic: "t", partition: 1, offset: 5 }]);
+  await expectLag(`${9 + 5}`);
 });
 
 const sumOf = async (series: string) => {

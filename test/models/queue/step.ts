@@ -38,7 +38,7 @@ export function show(fields: object): string {
   return entries.map(([name, value]) => `${name}=${String(value)}`).join(" ");
 }
 
-export function errorOf(actual: unknown): string | null {
+function errorOf(actual: unknown): string | null {
   const isError =
     typeof actual === "object" && actual !== null && Object.keys(actual).join() === "error";
   return isError && "error" in actual ? String(actual.error) : null;

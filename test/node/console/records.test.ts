@@ -415,7 +415,7 @@ test("console: the list and the deletion count waiting records, and _schemas nee
   expect(await ui.page.getByText("_schemas").count()).toBe(0);
   await ui.go("/topics/later");
   await ui.click("Delete");
-  await ui.see("It also deletes 1 waiting record or schedule.");
+  await ui.see("This also deletes 1 delayed record.");
   await ui.click("Cancel");
 
   await ui.go("/topics");
