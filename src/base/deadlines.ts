@@ -40,9 +40,10 @@ export class Deadlines<T> {
 
   /** Removes each entry that is due and passes it to `expire`, which may set and cancel deadlines. */
   advance(now: number, expire: (entry: T) => void): void {
-    const target = Math.floor(now / bucketMs);
     // Most wheels are empty.
-    if (this.#buckets.size === 0) this.#current = Math.max(this.#current, target);
+    if (this.#buckets.size === 0)
+      return void (this.#current = Math.max(this.#current, Math.floor(now / bucketMs)));
+    const target = Math.floor(now / bucketMs);
     if (target - this.#current > this.#buckets.size) {
       // After a long jump (the first tick, a stall), visit only the buckets that exist.
       const due = [...this.#buckets.keys()].filter((bucket) => bucket <= target);

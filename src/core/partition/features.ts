@@ -103,6 +103,8 @@ export class Features {
   readonly watchingCommits: PartitionFeature[] = [];
   /** Those with `onChange`, because one record can change every partition. */
   readonly watchingChanges: PartitionFeature[] = [];
+  /** Those with `tick`. */
+  readonly ticking: PartitionFeature[] = [];
   /** By kind. Each takes only messages or inputs of its kind. */
   readonly #messages = new Map<string, ((from: NodeId, message: never) => void)[]>();
   readonly #inputs = new Map<string, (input: never) => void>();
@@ -113,6 +115,7 @@ export class Features {
     this.all.push(feature);
     if (feature.onCommitted !== undefined) this.watchingCommits.push(feature);
     if (feature.onChange !== undefined) this.watchingChanges.push(feature);
+    if (feature.tick !== undefined) this.ticking.push(feature);
     for (const [kind, handler] of Object.entries(feature.messages ?? {}))
       this.#messages.set(kind, [...(this.#messages.get(kind) ?? []), handler]);
     for (const [kind, handler] of Object.entries(feature.inputs ?? {}))

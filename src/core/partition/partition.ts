@@ -563,7 +563,7 @@ export class Partitions {
     this.streams.tick();
     this.roles.reconfigureSome();
     this.buffers.tick(now);
-    for (const feature of this.features.all) feature.tick?.();
+    for (const feature of this.features.ticking) feature.tick?.();
     const { capacity, used } = this.#env.budgets.replication;
     this.roles.replicator.tick(
       now,

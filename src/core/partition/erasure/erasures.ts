@@ -135,9 +135,9 @@ export class Erasures implements PartitionFeature {
   }
 
   tick(): void {
-    const { now, image } = this.#env;
+    if (this.#scheduler.led.size === 0 || this.#env.image.isLoadingSnapshot) return;
+    const { now } = this.#env;
     const scheduler = this.#scheduler;
-    if (scheduler.led.size === 0 || image.isLoadingSnapshot) return;
     if (now >= this.#roundAt) {
       this.#roundAt = now + roundMs;
       for (const led of scheduler.led.values()) if (now >= led.visitAt) scheduler.queue.add(led);

@@ -52,10 +52,11 @@ export class OutcomeMemory {
   }
 
   tick(): void {
+    const used = this.#leaderBytes + this.#host.groups.outcomeBytes;
+    if (used === 0 && this.#holding.amount === 0) return;
     const { groups, budgets } = this.#host;
     const shareBytes = outcomeBytesMaxOf(budgets);
     const bytesMax = Math.max(shareBytes, bytesMin);
-    const used = this.#leaderBytes + groups.outcomeBytes;
     this.#holding.resize(Math.min(used, shareBytes));
     if (used <= bytesMax) return;
     for (const partition of this.#sizes.keys()) this.update(partition);
