@@ -134,7 +134,8 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/groups/:group/links": { body: { id: "a" }, needs: readTopic, status: 422 },
   "POST /v1/groups/:group/reject-jobs": { body: { key: "a" }, needs: readTopic },
   "POST /v1/groups/:group/retry": { body: {}, status: 422 },
-  "POST /v1/groups/:group/redrive": { body: {}, status: 422 },
+  // Both also need Read on GROUP.redrive, which test/node/client/dead_jobs.test.ts covers.
+  "POST /v1/groups/:group/redrive": { body: { all: false }, status: 422 },
   "POST /v1/groups/:group/delete-dead-jobs": { body: {}, status: 422 },
   "PATCH /v1/groups/:group/config": { body: { config: { "share.auto.offset.reset": null } } },
   "GET /v1/transactions": listing("TransactionalId"),

@@ -70,7 +70,7 @@ test("dead jobs: HTTP and the CLI select by ID, and reject a request without a s
     (await node().cli(["job", verb, queue.name, ...args, "--yes"])).err;
   const { body } = await node().http("GET", `${route}/jobs?state=dead&id=job-1`);
   expect(body).toMatchObject({ items: [{ id: "job-1", deadLetter: { offset: 1 } }] });
-  for (const invalid of [{}, { id: "job-1", all: true }, { partition: 0 }])
+  for (const invalid of [{}, { all: false }, { id: "job-1", all: true }, { partition: 0 }])
     expect((await remove(invalid)).status).toBe(422);
   expect((await node().http("GET", `${route}/jobs?order=newest`)).status).toBe(422);
   expect(await rejectionOf(queue.deleteDead({} as never))).toBeInstanceOf(UsageError);

@@ -40,7 +40,7 @@ const deleteBody = strictModel("DeleteDeadJobsRequest", {
       description: "The `deadLetter` of listed jobs. Those that are no longer dead are skipped.",
     }),
   ),
-  all: Type.Optional(Type.Literal(true, { description: "Selects all dead jobs of the queue." })),
+  all: Type.Optional(Type.Boolean({ description: "Selects all dead jobs of the queue." })),
 });
 const redriveBody = strictModel("RedriveRequest", {
   ...deleteBody.properties,
@@ -81,7 +81,7 @@ const redriven = model("RedriveResponse", {
 export type RedriveResult = Static<typeof redriven>;
 type Body = Static<typeof redriveBody>;
 
-/** Null if the body selects nothing. */
+/** Null if the body has no selection. `all: false` alone is an empty one, which is rejected. */
 function deadSelectionOf(body: Body): DeadJobSelection | null {
   const { deadLetter, all } = body;
   if (deadLetter !== undefined && body.deadLetters !== undefined)
